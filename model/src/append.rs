@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::record::BadBatch;
-use crate::stream::{IdRefusal, Position};
+use crate::stream::{IdRejection, Position};
 
 /// The outcome of appending one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub enum AppendReply {
         /// kept, and for a marker whose transaction is not open.
         base_offset: i64,
     },
-    /// Refused; the batch took no offset.
+    /// Rejected; the batch took no offset.
     Err(AppendError),
     /// Takes the place of `Ok` and `Duplicate` for a writer that has asked for the id.
     Identified { position: Position, is_new: bool },
@@ -32,7 +32,7 @@ pub enum AppendError {
     /// OUT_OF_ORDER_SEQUENCE_NUMBER: a batch of this producer before this one is missing.
     #[error("out-of-order sequence number {first}: the producer's last sequence number is {last}")]
     OutOfOrderSequence {
-        /// Sequence of the refused batch.
+        /// Sequence of the rejected batch.
         first: i32,
         /// Last sequence known; -1 when the epoch is new, which must begin with 0.
         last: i32,
@@ -40,7 +40,7 @@ pub enum AppendError {
     /// INVALID_PRODUCER_EPOCH: a newer instance of this producer has written.
     #[error("producer epoch {epoch} is fenced by the newer epoch {current}")]
     InvalidProducerEpoch {
-        /// Epoch of the refused batch.
+        /// Epoch of the rejected batch.
         epoch: i16,
         /// Epoch of the newer instance.
         current: i16,
@@ -62,14 +62,14 @@ pub enum AppendError {
     #[error("a dead-lettered message arrived out of order, or the target queue has too many dead-letter sources")]
     EarlyLetter,
     #[error(transparent)]
-    Id(#[from] IdRefusal),
+    Id(#[from] IdRejection),
     #[error(transparent)]
-    Transaction(#[from] TransactionRefusal),
+    Transaction(#[from] TransactionRejection),
 }
 
 /// Why a batch cannot begin or join a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum TransactionRefusal {
+pub enum TransactionRejection {
     /// INVALID_TXN_STATE: the batch is late, or its `Begin` or epoch is not that of the open transaction.
     #[error("the transaction of this batch is not open in the partition")]
     NotOpen,

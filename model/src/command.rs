@@ -15,7 +15,7 @@ const LENGTH_BYTES: usize = 4;
 const CRC_BYTES: usize = 4;
 
 /// What an entry is. The numbers are written to disk: never renumber.
-/// 7 Expire and 8 Marker are reserved and refused until they exist.
+/// 7 Expire and 8 Marker are reserved and rejected until they exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Tag {

@@ -69,7 +69,7 @@ fn spared_from(machine: &PartitionMachine, only_pins: bool) -> i64 {
 }
 
 /// The pass that lets a log forget `aborted_min` aborted transactions or more, whatever else it frees. It ends at a
-/// marker and not at a checkpoint: in a large log all may follow the newest one, and refused writers cause no next.
+/// marker and not at a checkpoint: in a large log all may follow the newest one, and rejected writers cause no next.
 pub fn crowded(aborted_min: usize, machine: &PartitionMachine) -> Option<Work> {
     if machine.aborted_count() < aborted_min {
         return None;

@@ -1,5 +1,5 @@
 //! Every config key a Kafka 4 client may ask about: type, default, legal values, and whether Flotilla honours it.
-//! Owns the tables and the check of a value. Invariant: no value enters the image that this check refuses.
+//! Owns the tables and the check of a value. Invariant: no value enters the image that this check rejects.
 //! Must never accept a value silently that changes meaning and is not implemented.
 
 mod broker;
@@ -214,7 +214,7 @@ impl Key {
 
     /// Whether `value` may be set, else why not, in words for the client.
     pub fn check(&self, value: &str) -> Result<(), String> {
-        let refuse = |why: &str| Err(format!("Invalid value {value} for configuration {}: {why}", self.name));
+        let reject = |why: &str| Err(format!("Invalid value {value} for configuration {}: {why}", self.name));
         if value.len() > limits::CONFIG_VALUE_BYTES_MAX {
             return Err(format!(
                 "Value of configuration {} is over {} bytes",
@@ -231,9 +231,9 @@ impl Key {
             Kind::String | Kind::Password | Kind::Class => self.allows_word(value),
         };
         match self.support {
-            _ if !legal => refuse(&self.expectation()),
+            _ if !legal => reject(&self.expectation()),
             Support::ReadOnly => Err(format!("Configuration {} is set in the node's own config file", self.name)),
-            Support::Only(only, why) if value != only => refuse(why),
+            Support::Only(only, why) if value != only => reject(why),
             _ => Ok(()),
         }
     }

@@ -148,12 +148,12 @@ pub enum Outcome {
     Topology(Result<(), TopologyError>),
 }
 
-/// A refusal: a Kafka error code and a message for the client.
+/// A rejection: a Kafka error code and a message for the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     pub code: Code,
-    /// Names the refused value.
+    /// Names the rejected value.
     pub message: String,
 }
 
@@ -163,7 +163,7 @@ impl Error {
     }
 }
 
-/// The Kafka error codes a controller command can be refused with.
+/// The Kafka error codes a controller command can be rejected with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(i16)]
 pub enum Code {

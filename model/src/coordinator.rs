@@ -1,7 +1,7 @@
 //! A coordinator shard: consumer groups and their committed offsets, replicated. Leaders, generations and fencing are
 //! decided in apply, so that a new coordinator continues from the same state, even in the middle of a rebalance.
 //! Heartbeats, timers and waiting requests are not replicated: only their outcomes arrive here, as commands.
-//! Invariant: a group's refused command changes nothing. Responses to members are derived from the state (`answers`).
+//! Invariant: a group's rejected command changes nothing. Responses to members are derived from the state (`answers`).
 
 pub mod answers;
 pub mod bounds;
@@ -25,7 +25,7 @@ pub use answers::{Answer, Joined, Share};
 pub use bounds::Bounds;
 pub use classic::{Classic, Member, Phase, Protocol, Who};
 pub use consumer::{Beat, Beaten, Consumer, ConsumerMember, Subscription};
-pub use growth::GrowthRefusal;
+pub use growth::GrowthRejection;
 pub use join::Join;
 pub use migration::{ClassicSide, Embedded, Migration};
 pub use offsets::{Commit, Offset, Retention};
@@ -144,7 +144,7 @@ pub enum Reply {
     Share(Result<ShareSummary, Code>),
 }
 
-/// The Kafka error codes a group can refuse with.
+/// The Kafka error codes a group can reject with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[repr(i16)]
 pub enum Code {

@@ -36,9 +36,9 @@ pub enum CursorCommand {
 
 /// Why a command changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum CursorRefusal {
+pub enum CursorRejection {
     #[error("the queue's cursor is not open")]
     NoCursor,
     #[error(transparent)]
-    Refused(#[from] ackset::AckSetRefusal),
+    Refused(#[from] ackset::AckSetRejection),
 }

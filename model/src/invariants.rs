@@ -1,7 +1,7 @@
 //! Named invariants: the same names stand here and in sim's checkers.
 //! `check!` stops the process in debug builds and the simulation, and counts in production.
 //! Owns the one counter table of the process, which only grows; nothing replicated ever reads it.
-//! Must never be used on replicated or wire bytes: those are refused by value, see [`count`].
+//! Must never be used on replicated or wire bytes: those are rejected by value, see [`count`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,4 @@
-//! The levels of `storage.version` (ADR 016), and the refusal of what needs a higher level than the cluster has.
+//! The levels of `storage.version` (ADR 016), and the rejection of what needs a higher level than the cluster has.
 //! `commands` and `streams` say which level each command needs, and `raft`'s gate checks that before proposing.
 
 mod commands;
@@ -45,7 +45,7 @@ impl Level {
     }
 }
 
-/// A change is refused, because a node of an older build might not understand it.
+/// A change is rejected, because a node of an older build might not understand it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this change requires storage.version {}: upgrade every node, then run `flotilla cluster features finalize`",

@@ -62,7 +62,7 @@ pub const SHARD_BYTES_LAST: usize = 112 * 1024 * 1024;
 /// Bytes of the cluster's metadata above which clients add nothing: 100,000 bindings, or a million partitions. They are
 /// in memory on every node, and one snapshot, see [`SNAPSHOT_BYTES_MAX`].
 pub const IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes of metadata above which reassignments, operations and changes of retention are refused too. The margin over
+/// Bytes of metadata above which reassignments, operations and changes of retention are rejected too. The margin over
 /// [`IMAGE_BYTES_MAX`] leaves room to repair a full cluster.
 pub const IMAGE_BYTES_LAST: usize = 96 * 1024 * 1024;
 /// Migrations from other brokers that exist at the same time.
@@ -90,7 +90,7 @@ pub const RULES_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const EXPRESSION_BYTES_MAX: usize = 1_024;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;
-/// Removed nodes whose data folders are remembered and refused. A change of the image copies only a pointer to them.
+/// Removed nodes whose data folders are remembered and rejected. A change of the image copies only a pointer to them.
 pub const RETIRED_NODES_KEPT: usize = 1_000;
 /// Listeners one node may register.
 pub const LISTENERS_PER_NODE_MAX: usize = 16;
@@ -216,7 +216,7 @@ pub const STREAM_BYTES_MAX: usize = CURSOR_BYTES_MAX - NAMED_CURSORS_BYTES_MAX;
 /// Bytes of that state which new keys leave free, so that a full stream's keys can be replaced and removed.
 pub const STREAM_BYTES_SPARE: usize = 4 * 1024 * 1024;
 /// Bytes of that state up to which a stream notes the size of each new record, for about three million records. The
-/// rest holds the deduplication keys and the expected keys, so that sizes never make a stream refuse a record.
+/// rest holds the deduplication keys and the expected keys, so that sizes never make a stream reject a record.
 pub const STREAM_BYTES_SIZED: usize = STREAM_BYTES_MAX / 2;
 /// Bytes of the records of Redis' strings. They lie on disk; the index of their keys counts as the stream's state.
 pub const STRINGS_BYTES_MAX: u64 = 1024 * 1024 * 1024;
@@ -301,7 +301,7 @@ const _: () = assert!(IMAGE_BYTES_LAST + 2 * USERS_MAX * USER_BYTES_MAX + RULES_
 const _: () = assert!(SHARD_BYTES_LAST + ENDED_PRODUCERS_PER_SHARD * 128 < SNAPSHOT_BYTES_MAX);
 // A group with the largest allowed metadata and assignments leaves room for other groups.
 const _: () = assert!(2 * GROUP_METADATA_BYTES_MAX < SHARD_BYTES_MAX);
-// What is never refused, and bounded by number: nodes with their listeners, removed nodes, deleted topics, changed
+// What is never rejected, and bounded by number: nodes with their listeners, removed nodes, deleted topics, changed
 // config keys.
 const _: () = assert!(
     IMAGE_BYTES_LAST

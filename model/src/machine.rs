@@ -5,10 +5,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cursor::{CursorRefusal, ackset};
+use crate::cursor::{CursorRejection, ackset};
 use crate::{controller, coordinator, partition, stream};
 
-pub use crate::append::{AppendError, AppendReply, TransactionRefusal};
+pub use crate::append::{AppendError, AppendReply, TransactionRejection};
 pub use crate::apply::{At, Effect};
 pub use crate::partition::{DeadBatch, DeadReason, Out, Write, WriteKind};
 
@@ -23,8 +23,8 @@ pub enum Reply {
     None,
     Dead(DeadReason),
     Relocated(bool),
-    Cursors(Vec<Result<ackset::Reply, CursorRefusal>>),
-    Stream(Vec<Result<stream::Reply, stream::StreamRefusal>>),
+    Cursors(Vec<Result<ackset::Reply, CursorRejection>>),
+    Stream(Vec<Result<stream::Reply, stream::StreamRejection>>),
 }
 
 impl From<partition::Reply> for Reply {

@@ -85,7 +85,7 @@ pub enum MirrorChange {
 
 /// Why a log has rejected a command of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum MirrorRefusal {
+pub enum MirrorRejection {
     #[error("the log is not part of a migration")]
     NotMirror,
     #[error("only a topic or stream that never had a record can become a mirror: delete it, or leave it out")]

@@ -78,7 +78,7 @@ use serde::{Deserialize, Serialize};
 pub use command::{
     Acknowledge, Acknowledgement, Batch, Change, Claim, Claimed, Command, Count, CursorRef, DeletePolicy, DeleteResult,
     DeleteScope, Deletion, IdRange, LedgerCommand, Outline, PositionRange, RangedTake, Replacement, Reply, Start,
-    StreamRefusal, Take, Terms, TrimStep, Unsent, When,
+    StreamRejection, Take, Terms, TrimStep, Unsent, When,
 };
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
@@ -86,7 +86,7 @@ pub(crate) use cursors::ApplyContext;
 pub use deadline::{Deadline, DeadlineCommand, Expiring, Renewal, Ttl};
 pub use deletion::TrimPlan;
 pub use ephemeral::Ephemeral;
-pub use id::{Extent, Head, Id, IdRefusal, Position, TrimStrategy, WantedId};
+pub use id::{Extent, Head, Id, IdRejection, Position, TrimStrategy, WantedId};
 pub use ids::{Place, Run};
 pub use index::Indexed;
 pub(crate) use interest::Audience;
@@ -238,10 +238,10 @@ impl StreamState {
         positions: &[Position],
         extent: Extent,
         has_spare: bool,
-    ) -> Result<u64, StreamRefusal> {
-        let mut head = self.head.ok_or(StreamRefusal::NotOwnTopic)?;
+    ) -> Result<u64, StreamRejection> {
+        let mut head = self.head.ok_or(StreamRejection::NotOwnTopic)?;
         if self.is_full() && !has_spare {
-            return Err(StreamRefusal::StreamFull);
+            return Err(StreamRejection::StreamFull);
         }
 
         let mut removed = 0;

@@ -35,7 +35,7 @@ pub struct End {
     /// As in [`Begin`].
     pub number: u64,
     pub outcome: Outcome,
-    /// The participant refuses lower epochs of the producer from here on.
+    /// The participant rejects lower epochs of the producer from here on.
     pub next_epoch: i16,
 }
 

@@ -193,25 +193,25 @@ impl Group {
     /// caller that needs the order of its calls awaits [`Group::wake`] first. A coordinator whose lease has expired
     /// waits for a quorum in the same way, so it must make one call at a time.
     ///
-    /// A payload above the cluster's storage level is refused, and the others go on without it.
+    /// A payload above the cluster's storage level is rejected, and the others go on without it.
     pub fn propose(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
         let mut allowed = Vec::with_capacity(payloads.len());
-        let mut refusals = Vec::new();
+        let mut rejections = Vec::new();
         for (position, payload) in payloads.into_iter().enumerate() {
             match self.inner.host.gate.check(&payload) {
                 Ok(()) => allowed.push(payload),
-                Err(refusal) => refusals.push((position, refusal)),
+                Err(rejection) => rejections.push((position, rejection)),
             }
         }
-        if refusals.is_empty() {
+        if rejections.is_empty() {
             return self.propose_allowed(allowed);
         }
 
         let decided = if allowed.is_empty() { ready(Vec::new()).boxed() } else { self.propose_allowed(allowed) };
         async move {
             let mut results = decided.await;
-            for (position, refusal) in refusals {
-                results.insert(position, Err(refusal.into()));
+            for (position, rejection) in rejections {
+                results.insert(position, Err(rejection.into()));
             }
             results
         }
@@ -245,11 +245,11 @@ impl Group {
             Some(Ok(results)) => results,
             Some(Err(fatal)) => return refused(count, ProposeError::Closed(fatal.to_string())),
             None => {
-                let refusal = match self.status_now().stopped {
+                let rejection = match self.status_now().stopped {
                     Some(why) => ProposeError::Closed(why),
                     None => ProposeError::Busy,
                 };
-                return refused(count, refusal);
+                return refused(count, rejection);
             }
         };
         self.inner.host.writer.proposed(bytes);
@@ -272,7 +272,7 @@ impl Group {
         self.sleep_state().can_propose()
     }
 
-    /// Whether openraft would take a proposal. It refuses one once a quorum has been silent for a lease, and takes the
+    /// Whether openraft would take a proposal. It rejects one once a quorum has been silent for a lease, and takes the
     /// next as soon as the quorum answers again.
     pub fn has_lease(&self) -> bool {
         status::has_lease(self.raft())

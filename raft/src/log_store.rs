@@ -182,7 +182,7 @@ impl LogStore {
         Ok(marks.vote.is_none() && marks.purged.is_none() && self.last()?.is_none())
     }
 
-    /// Writes the founding membership into an empty log. openraft's `initialize` does the same but refuses a replica
+    /// Writes the founding membership into an empty log. openraft's `initialize` does the same but rejects a replica
     /// that has voted: if the candidate then died before replicating, the group would have no members.
     pub(crate) async fn found(&self, founders: &[ReplicaId]) -> io::Result<()> {
         if self.last()?.is_some() {
@@ -350,8 +350,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.marks().committed)
     }
 
-    /// Fails at once if the store refuses the entries: openraft may read and apply them as soon as this returns, before
-    /// `callback` reports the refusal.
+    /// Fails at once if the store rejects the entries: openraft may read and apply them as soon as this returns, before
+    /// `callback` reports the rejection.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = Entry> + Send,

@@ -27,7 +27,7 @@ use crate::sleep::state::SleepState;
 use crate::throttle::Throttle;
 use crate::types::{Ballot, Data, EntryPayload, LogId, Position, SetMembers, Snapshot, TypeConfig, Vote};
 use crate::window::{Window, Windows};
-use crate::wire::{self, Answer, Call, Candidacy, Refusal, Request};
+use crate::wire::{self, Answer, Call, Candidacy, Rejection, Request};
 use crate::{Lane, Transport, TransportError};
 
 /// Pause before a vote request is repeated to a node that has not opened the group yet. The founders of a group never
@@ -94,7 +94,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    /// Hands the request to the transport during the call. The future waits for the answer, which may be a refusal.
+    /// Hands the request to the transport during the call. The future waits for the answer, which may be a rejection.
     fn send(
         &self,
         lane: Lane,
@@ -135,7 +135,7 @@ impl Peer {
                 Err(_) if planted::is(Bug::CommitWithoutQuorum) => Answer::Appended,
                 answer => answer?,
             };
-            if answer == Answer::Refused(Refusal::Stopped)
+            if answer == Answer::Refused(Rejection::Stopped)
                 && let Some((published, backlog)) = rejection
             {
                 published.rejected.lock().insert(to, backlog);
@@ -195,7 +195,7 @@ impl Peer {
                 Answer::Vote { vote, granted, last } => {
                     return Ok(VoteResponse::new(Vote::from(vote), last.map(LogId::from), granted));
                 }
-                Answer::Refused(Refusal::NotOpen) if left > NOT_OPEN_PAUSE => {
+                Answer::Refused(Rejection::NotOpen) if left > NOT_OPEN_PAUSE => {
                     tokio::time::sleep(NOT_OPEN_PAUSE).await;
                 }
                 other => return Err(unexpected(&other)),
@@ -232,7 +232,7 @@ fn backlog(request: &AppendEntriesRequest<TypeConfig>) -> Option<RangeInclusive<
 
 fn unexpected(answer: &Answer) -> RpcError {
     match answer {
-        Answer::Refused(refusal) => RPCError::Unreachable(Unreachable::new(refusal)),
+        Answer::Refused(rejection) => RPCError::Unreachable(Unreachable::new(rejection)),
         other => RPCError::Network(NetworkError::from_string(format!("unexpected response type: {other:?}"))),
     }
 }

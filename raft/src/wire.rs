@@ -90,7 +90,7 @@ pub(crate) enum Answer {
     Transferred,
     NotTransferred(String),
     Snapshot(Ballot),
-    Refused(Refusal),
+    Refused(Rejection),
     Asleep,
     Awake(String),
     Term(u64),
@@ -98,7 +98,7 @@ pub(crate) enum Answer {
 
 /// Why a replica did not process a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     #[error("the Raft group is not open on the remote node")]
     NotOpen,
     #[error("the remote node has a different replica: {0}")]

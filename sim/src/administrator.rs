@@ -1,5 +1,5 @@
 //! The administrator of a closed run: adds users, replaces their passwords, removes them, and requires logins, through
-//! any ready node and without waiting for earlier requests. Also notes since when each node must refuse a credential.
+//! any ready node and without waiting for earlier requests. Also notes since when each node must reject a credential.
 //! Invariant: a request without a confirmation may take effect at any later time, so its user is never changed again.
 
 mod rules;
@@ -192,7 +192,7 @@ impl Administrator {
     }
 }
 
-/// Notes the nodes that must refuse a credential from now on.
+/// Notes the nodes that must reject a credential from now on.
 fn note_void(at: Duration, views: &[View], history: &mut History) {
     let old_secret = Secret::new(OLD_SECRET);
     for node in 1..=MACHINES {

@@ -74,7 +74,7 @@ impl Disks {
         self.of_node(node).set_read(Duration::ZERO);
     }
 
-    /// Fills or frees the disk. Three times in four enough space is left for the node to refuse writes by itself.
+    /// Fills or frees the disk. Three times in four enough space is left for the node to reject writes by itself.
     pub fn full(&self, node: u32, full: bool) {
         let disk = self.of_node(node);
         match full {

@@ -27,7 +27,7 @@ const SMALL_WRITE_BYTES_MAX: usize = 1_400;
 pub enum Filter {
     /// The connections that the first node opens, or has opened, carry nothing in either direction.
     DropConnections,
-    /// Those connections are reset, and new ones are refused.
+    /// Those connections are reset, and new ones are rejected.
     RefuseConnections,
     /// A large write never arrives, as with a wrong MTU. It holds up all later bytes of its connection.
     DropLargeWrites,
@@ -122,8 +122,8 @@ impl Network {
         });
     }
 
-    /// Whether new connections from one end to the other are refused.
-    pub fn refuses(&self, from: End, to: End) -> bool {
+    /// Whether new connections from one end to the other are rejected.
+    pub fn rejects(&self, from: End, to: End) -> bool {
         self.state.lock().has_filter(from, to, Filter::RefuseConnections)
     }
 
@@ -331,6 +331,6 @@ mod tests {
 
         network.set_filter(1, 2, Some(Filter::RefuseConnections));
         assert!(opened.reset().now_or_never().is_some() && passes(&accepted, 1_401));
-        assert!(network.refuses(1, 2) && !network.refuses(2, 1));
+        assert!(network.rejects(1, 2) && !network.rejects(2, 1));
     }
 }

@@ -1,4 +1,4 @@
-//! The archive's place: a store of objects that all nodes reach, whatever their links do. Amid the faults it refuses
+//! The archive's place: a store of objects that all nodes reach, whatever their links do. Amid the faults it rejects
 //! requests, hangs, and loses answers. A write or a deletion that is on its way arrives even if its node has died.
 //! A schedule can add a [`StoreFault`].
 //! Invariant: only the world changes the objects, one at a time, so that the checkers see every state.

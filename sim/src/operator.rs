@@ -95,7 +95,7 @@ pub fn work(
     Some(asked.map(|_done_or_not| ()).boxed())
 }
 
-/// Refused while a node may not know the newest level.
+/// Rejected while a node may not know the newest level.
 async fn finalize(handles: NodeHandles) -> Result<(), NotBegun> {
     let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), STORAGE_VERSION.max)]);
     let _raised_or_not =

@@ -81,13 +81,13 @@ fn a_length_field_cannot_demand_memory() {
     assert!(decode::<Vec<Sample>>(&hostile, 1 << 20).is_err());
 
     for (size, memory) in [(1_024, 64 << 10), (1_025, 4 << 20), (65_536, 4 << 20), (65_537, MEMORY_MAX)] {
-        let refusal = |declared: usize| {
+        let rejection = |declared: usize| {
             let mut value = encode(&declared).to_vec();
             value.resize(1 + size, 0);
             decode::<String>(&value, LIMIT_MAX).unwrap_err().to_string()
         };
         // The length field itself claims eight bytes.
-        assert!(refusal(memory - 8).contains("UnexpectedEnd"), "{size} bytes may claim {memory}");
-        assert!(refusal(memory - 7).contains("LimitExceeded"), "{size} bytes may claim no more than {memory}");
+        assert!(rejection(memory - 8).contains("UnexpectedEnd"), "{size} bytes may claim {memory}");
+        assert!(rejection(memory - 7).contains("LimitExceeded"), "{size} bytes may claim no more than {memory}");
     }
 }

@@ -76,11 +76,11 @@ impl Error {
     }
 }
 
-/// The committer takes no more writes, or refused this one.
+/// The committer takes no more writes, or rejected this one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the storage engine no longer accepts writes: {why}")]
 pub struct Closed {
-    /// The first error, or the reason for the refusal.
+    /// The first error, or the reason for the rejection.
     pub why: Arc<str>,
 }
 

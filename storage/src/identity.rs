@@ -1,6 +1,6 @@
 //! The owner and format of a data folder, checked at every start, and the note of a clean shutdown.
-//! Invariants: a folder of another node, another cluster or a newer format is refused before anything is changed; a
-//! condemned folder is refused until its mark is lifted.
+//! Invariants: a folder of another node, another cluster or a newer format is rejected before anything is changed; a
+//! condemned folder is rejected until its mark is lifted.
 
 use std::collections::BTreeMap;
 
@@ -100,7 +100,7 @@ pub fn claim(engine: &dyn Engine, owner: &Owner, fresh: StoreId) -> Result<Ident
     Ok(identity)
 }
 
-/// Raises the folder's format, so that builds which do not know `format` refuse the folder. Never lowers it.
+/// Raises the folder's format, so that builds which do not know `format` reject the folder. Never lowers it.
 ///
 /// # Errors
 /// `Corrupt` if the folder is unclaimed, or the engine's error.

@@ -86,7 +86,7 @@ impl Writer {
     /// store is closed, or the entries do not fit, which leaves the store open.
     pub fn append(&self, group: GroupId, entries: Vec<LogEntry>, done: Done) -> bool {
         let Inner { queue, tails } = self.inner.as_ref();
-        refuse(tails.append(group, entries, queue, done))
+        reject(tails.append(group, entries, queue, done))
     }
 
     /// Removes every entry above `index` (`None`: all). Durable at `done`.
@@ -146,7 +146,7 @@ impl Writer {
     pub fn put(&self, rows: Vec<Row>, done: Done) {
         let sync = must_sync(&rows);
         let ops = rows.into_iter().map(row_op).collect();
-        refuse(self.inner.queue.submit(Change::Ops { ops, sync, reclaim: None }, done).map(drop));
+        reject(self.inner.queue.submit(Change::Ops { ops, sync, reclaim: None }, done).map(drop));
     }
 
     /// Like `put`, without a `Done`, for rows that a replay of the log makes again. Unless one of them needs a sync,
@@ -196,12 +196,12 @@ impl Writer {
 
     fn edit(&self, group: GroupId, edit: Edit, change: impl FnOnce(u64) -> Change, done: Done) {
         let Inner { queue, tails } = self.inner.as_ref();
-        refuse(tails.edit(group, edit, change, queue, done));
+        reject(tails.edit(group, edit, change, queue, done));
     }
 }
 
-/// Completes a refused submission, outside all locks. Returns whether the submission was accepted.
-fn refuse(submitted: Result<(), (Done, Closed)>) -> bool {
+/// Completes a rejected submission, outside all locks. Returns whether the submission was accepted.
+fn reject(submitted: Result<(), (Done, Closed)>) -> bool {
     submitted.map_err(|(done, closed)| done(Err(closed))).is_ok()
 }
 

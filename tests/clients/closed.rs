@@ -1,4 +1,4 @@
-//! Real clients against a node that requires TLS and a login, and refuses what no rule allows. `run --login` has a
+//! Real clients against a node that requires TLS and a login, and rejects what no rule allows. `run --login` has a
 //! small program for each client, which sends one message and prints what it reads back; this file knows the words in
 //! which each client fails.
 
@@ -216,7 +216,7 @@ fn every_client_logs_in_over_tls_and_is_refused_in_its_own_words() {
     other.create_topic("confluent");
     other.create_topic("java");
 
-    // Side by side, since a refused client mostly waits.
+    // Side by side, since a rejected client mostly waits.
     std::thread::scope(|scope| {
         for lane in 0..3 {
             let clients = OF_KAFKA.iter().chain(&OF_AMQP).skip(lane).step_by(3);

@@ -184,7 +184,7 @@ fn reads_no_other_subject_or_stream(servers: &Servers, client: &Client) {
         let inbox = format!("{}.{NUID}.{other}", client.inbox);
         reader.publish(&Message::new(&format!("$JS.API.STREAM.MSG.GET.{other}"), r#"{"seq":1}"#).replying_to(&inbox));
         let answer = std::iter::repeat_with(|| reader.receive().unwrap()).find(|it| it.subject == inbox).unwrap();
-        let refusal = (*other != client.user).then_some(403);
-        assert_eq!(answer.json()["error"]["code"].as_u64(), refusal, "{} reads {other}: {answer:?}", client.user);
+        let rejection = (*other != client.user).then_some(403);
+        assert_eq!(answer.json()["error"]["code"].as_u64(), rejection, "{} reads {other}: {answer:?}", client.user);
     }
 }

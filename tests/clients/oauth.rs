@@ -14,7 +14,7 @@ fn passes(script: &str) {
 }
 
 #[test]
-fn every_port_refuses_every_kind_of_bad_token() {
+fn every_port_rejects_every_kind_of_bad_token() {
     passes("bad_tokens");
 }
 

@@ -143,7 +143,7 @@ impl S3Server {
         }
         let child = self.child.insert(command.spawn().expect("the S3 server is on the PATH: `deploy/bootstrap all`"));
 
-        // Garage listens only once it is ready, and refuses strangers.
+        // Garage listens only once it is ready, and rejects strangers.
         let (path, status) = if self.is_minio { ("/minio/health/cluster", 200) } else { ("/", 403) };
         let started = Instant::now();
         while http::get(self.address, path).is_none_or(|answer| answer.0 != status) {

@@ -16,7 +16,7 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 pub fn request(bytes: &[u8]) {
     let mut buf = BytesMut::from(bytes);
     while let Ok(Some(frame)) = frame::next_request(&mut buf, frame::MAX_FRAME_BYTES) {
-        let _ = produce_legacy::refuse(frame.clone());
+        let _ = produce_legacy::reject(frame.clone());
         let Ok(request) = frame::parse_request(frame) else { continue };
         let Ok(body) = AnyRequest::decode(request.api, request.version, request.body) else { continue };
         let written = body.encode(request.version, 1, None).expect("a decoded request encodes");

@@ -38,7 +38,7 @@ pub enum Error {
         /// The array that passed the limit.
         what: &'static str,
     },
-    /// The codec refused what the schema scan let pass (a string that is not UTF-8).
+    /// The codec rejected what the schema scan let pass (a string that is not UTF-8).
     #[error("decoding failed: {0}")]
     Decode(String),
     /// The message cannot be written in this version: a field is set that the version does not have. A bug of the

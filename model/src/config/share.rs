@@ -1,5 +1,5 @@
 //! The keys of share groups (KIP-932, KIP-1191): their names, the broker keys that came with them, and their values.
-//! Below storage level 5, apply refuses those of `FROM_LEVEL5`, and stores the broker keys as unknown names.
+//! Below storage level 5, apply rejects those of `FROM_LEVEL5`, and stores the broker keys as unknown names.
 
 use std::str::FromStr;
 

@@ -92,7 +92,7 @@ impl<'a> EffectiveConfigs<'a> {
         self.settable(keys).map(|key| self.describe_own(key, own(key), source, node, &Configs::new())).collect()
     }
 
-    /// Leaves out the keys that the storage level refuses, since tools write back what is described.
+    /// Leaves out the keys that the storage level rejects, since tools write back what is described.
     fn settable(self, keys: &'static [Key]) -> impl Iterator<Item = &'static Key> {
         let has_level5 = self.image.settings.has(Level::V5);
         let has_level6 = self.image.settings.has(Level::V6);

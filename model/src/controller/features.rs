@@ -117,7 +117,7 @@ impl Image {
         level.require(self.feature(STORAGE_VERSION))
     }
 
-    /// For the features of level 3 that have a fallback below it. A newer feature has none: the gate refuses it.
+    /// For the features of level 3 that have a fallback below it. A newer feature has none: the gate rejects it.
     pub fn has_level3(&self) -> bool {
         self.settings.has(Level::V3)
     }
@@ -155,27 +155,27 @@ pub(super) fn update_features(image: &mut Image, update: UpdateFeatures, is_upgr
         levels.extend(update.updates.into_iter().map(|update| (update.name, update.level)));
         return results;
     }
-    // One refused update fails the whole request, as in Kafka.
+    // One rejected update fails the whole request, as in Kafka.
     let spoiled = || Error::new(Code::InvalidUpdateVersion, "another feature update in the request was rejected");
     results.into_iter().map(|result| result.and_then(|()| Err(spoiled()))).collect()
 }
 
 fn check_feature(image: &Image, update: &FeatureUpdate, known: &[Feature]) -> Result<(), Error> {
     let FeatureUpdate { name, level, may_lower } = update;
-    let refuse = |why: String| {
+    let reject = |why: String| {
         Err(Error::new(Code::InvalidUpdateVersion, format!("Invalid update version {level} for feature {name}. {why}")))
     };
     let Some(feature) = known.iter().copied().find(|feature| feature.name == name) else {
-        return refuse("The cluster does not support this feature.".to_owned());
+        return reject("The cluster does not support this feature.".to_owned());
     };
     let Feature { min, max, .. } = feature;
     let present = image.feature(feature);
     match *level {
-        level if level < min || level > max => refuse(format!("Levels from {min} to {max} are supported.")),
+        level if level < min || level > max => reject(format!("Levels from {min} to {max} are supported.")),
         level if level < present && feature == STORAGE_VERSION => {
-            refuse(format!("The cluster stores at level {present}: what it wrote could not be read at a lower one."))
+            reject(format!("The cluster stores at level {present}: what it wrote could not be read at a lower one."))
         }
-        level if level < present && !may_lower => refuse(format!(
+        level if level < present && !may_lower => reject(format!(
             "Can't downgrade the version of this feature from {present} without the upgrade type set to a downgrade."
         )),
         _ => Ok(()),

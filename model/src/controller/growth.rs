@@ -42,7 +42,7 @@ impl MetadataSize<'_> {
     /// Admits a command for proposal. Returns an upper bound of the bytes that it adds.
     ///
     /// # Errors
-    /// The refusal for the client, if the metadata has no room.
+    /// The rejection for the client, if the metadata has no room.
     pub fn admit(self, command: &Command, tally: &mut Tally) -> Result<usize, Outcome> {
         let growth = self.growth(command);
         let max = if self.is_remedy(command) { IMAGE_BYTES_LAST } else { IMAGE_BYTES_MAX };
@@ -333,7 +333,7 @@ impl Vhost {
 }
 
 impl Command {
-    /// The outcome of a command that is refused before it is proposed.
+    /// The outcome of a command that is rejected before it is proposed.
     pub fn refused(&self, why: &str) -> Outcome {
         let error = || Error::new(Code::PolicyViolation, why);
         let each = |count: usize| Outcome::Each((0..count).map(|_| Err(error())).collect());

@@ -97,7 +97,7 @@ pub(super) fn default_replication_of(image: &Image, name: &str) -> usize {
     }
 }
 
-pub(super) fn refuse_change(topic: &Topic) -> Result<(), Error> {
+pub(super) fn reject_change(topic: &Topic) -> Result<(), Error> {
     match topic.is_internal() {
         true => Err(Error::new(Code::InvalidTopic, format!("Topic '{}' is internal.", topic.name))),
         false => Ok(()),

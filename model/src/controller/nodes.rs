@@ -36,17 +36,17 @@ pub struct Registration {
 
 impl Registration {
     fn validate(&self) -> Result<(), Error> {
-        let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
+        let reject = |message: String| Err(Error::new(Code::InvalidRequest, message));
         if self.id.0 == 0 || i32::try_from(self.id.0).is_err() {
-            return refuse(format!("node id {} must be from 1 to {}", self.id, i32::MAX));
+            return reject(format!("node id {} must be from 1 to {}", self.id, i32::MAX));
         }
         if self.listeners.len() > limits::LISTENERS_PER_NODE_MAX {
-            return refuse(format!("node {} has more than {} listeners", self.id, limits::LISTENERS_PER_NODE_MAX));
+            return reject(format!("node {} has more than {} listeners", self.id, limits::LISTENERS_PER_NODE_MAX));
         }
         let hosts = self.listeners.iter().flat_map(|(name, endpoint)| [name, &endpoint.host]);
         match hosts.chain(&self.rack).find(|name| name.len() > limits::NAME_BYTES_MAX) {
             Some(name) => {
-                refuse(format!("a listener, host or rack name of node {} is too long ({} bytes)", self.id, name.len()))
+                reject(format!("a listener, host or rack name of node {} is too long ({} bytes)", self.id, name.len()))
             }
             None => Ok(()),
         }
@@ -86,7 +86,7 @@ pub(super) fn replace_store(image: &mut Image, registration: Registration, terms
 fn try_replace(image: &mut Image, registration: Registration, terms: &Terms) -> Result<u64, Error> {
     registration.validate()?;
     let (id, store) = (registration.id, registration.store);
-    let refuse = |message: String| Err(Error::new(Code::DuplicateRegistration, message));
+    let reject = |message: String| Err(Error::new(Code::DuplicateRegistration, message));
     let Some(known) = image.nodes.get(&id).cloned() else {
         return Err(Error::new(Code::NodeNotRegistered, format!("node {id} is not registered")));
     };
@@ -94,19 +94,19 @@ fn try_replace(image: &mut Image, registration: Registration, terms: &Terms) -> 
         return Ok(known.epoch);
     }
     if let Some(other) = image.nodes.values().find(|node| node.store == store) {
-        return refuse(format!("store {store} belongs to node {}: was the data directory copied?", other.id));
+        return reject(format!("store {store} belongs to node {}: was the data directory copied?", other.id));
     }
     if !terms.dead.contains(&id) {
-        return refuse(format!("node {id} is already running with store {}: every node needs its own id", known.store));
+        return reject(format!("node {id} is already running with store {}: every node needs its own id", known.store));
     }
     let on_it = |topic: &&Arc<Topic>| topic.partitions.iter().any(|partition| partition.is_on(id));
     let topics: Vec<Arc<Topic>> = image.topics.values().filter(on_it).cloned().collect();
     if topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leaves(id)) {
-        return refuse(format!("partitions are still being moved away from node {id}"));
+        return reject(format!("partitions are still being moved away from node {id}"));
     }
     for topic in &topics {
         if let Some(index) = topic.partitions.iter().position(|p| p.is_on(id) && !p.outlives(id)) {
-            return refuse(format!(
+            return reject(format!(
                 "without the node's data directory, partition {index} of topic '{}' has no majority",
                 topic.name
             ));

@@ -251,19 +251,19 @@ fn start_operation(image: &mut Image, start: Start, started_ms: i64) -> Result<u
     if let Some(known) = image.operations.values().find(|known| known.token == token) {
         return Ok(known.id);
     }
-    let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
+    let reject = |message: String| Err(Error::new(Code::InvalidRequest, message));
     if moves.len() > limits::OPERATION_MOVES_MAX {
-        return refuse(format!(
+        return reject(format!(
             "{} moves exceed the limit of {} per operation",
             moves.len(),
             limits::OPERATION_MOVES_MAX
         ));
     }
     if let Some(other) = image.open_operations().find(|other| other.kind == kind && kind != OperationKind::Move) {
-        return refuse(format!("operation {} of the same kind is still in progress", other.id));
+        return reject(format!("operation {} of the same kind is still in progress", other.id));
     }
     if image.open_operations().count() >= limits::OPERATIONS_OPEN_MAX {
-        return refuse(format!("the limit of {} unfinished operations is reached", limits::OPERATIONS_OPEN_MAX));
+        return reject(format!("the limit of {} unfinished operations is reached", limits::OPERATIONS_OPEN_MAX));
     }
     if let Some(node) = kind.node() {
         if !image.nodes.contains_key(&node) {
@@ -271,14 +271,14 @@ fn start_operation(image: &mut Image, start: Start, started_ms: i64) -> Result<u
         }
         let duty = if matches!(kind, OperationKind::Drain(_)) { Duty::Drained } else { Duty::Leaving };
         if duty == Duty::Drained && image.duty(node) == Some(Duty::Leaving) {
-            return refuse(format!("node {node} is being decommissioned, which includes draining it"));
+            return reject(format!("node {node} is being decommissioned, which includes draining it"));
         }
         if duty == Duty::Drained
             && !may_strand
             && let Some((topic, index)) = image.stranded_on(node).next()
         {
             let partition = format!("{}-{index}", topic.name);
-            return refuse(format!("all other nodes of {partition} are drained, so none can become its leader"));
+            return reject(format!("all other nodes of {partition} are drained, so none can become its leader"));
         }
         image.duties.insert(node, duty);
     }
@@ -321,14 +321,14 @@ fn change_operation(
     now_ms: i64,
     change: impl FnOnce(&mut Operation),
 ) -> Result<u64, Error> {
-    let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
+    let reject = |message: String| Err(Error::new(Code::InvalidRequest, message));
     // An ended operation keeps moves from storage level 3 on.
     let kept = if image.has_level3() { limits::OPERATION_MOVES_KEPT } else { 0 };
     let Some(operation) = image.operations.get_mut(&id) else {
-        return refuse(format!("there is no operation {id}"));
+        return reject(format!("there is no operation {id}"));
     };
     if operation.state.is_end() {
-        return refuse(format!("operation {id} has ended"));
+        return reject(format!("operation {id} has ended"));
     }
     let operation = Arc::make_mut(operation);
     operation.changed_ms = now_ms;

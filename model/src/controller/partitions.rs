@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::check;
-use crate::controller::internal::refuse_change;
+use crate::controller::internal::reject_change;
 use crate::controller::placement::{Loads, Terms};
 use crate::controller::topics::{check_partition_count, unknown_topic};
-use crate::controller::topology::refuse_growth;
+use crate::controller::topology::reject_growth;
 use crate::controller::{Code, Error, Image, Topic, topics};
 use crate::ids::NodeId;
 
@@ -33,8 +33,8 @@ pub(super) fn create_partitions(image: &mut Image, create: CreatePartitions, ter
 
 fn grow_topic(image: &mut Image, more: &MorePartitions, loads: &mut Loads) -> Result<(), Error> {
     let topic = image.topic(&more.topic).ok_or_else(|| unknown_topic(&more.topic))?.clone();
-    refuse_change(&topic)?;
-    refuse_growth(image, &topic)?;
+    reject_change(&topic)?;
+    reject_growth(image, &topic)?;
     let known = topic.partitions.len();
     let added = check_growth(known as i32, more.count)?;
     let replication = topic.partitions.first().map_or(1, |partition| partition.wanted().count());
@@ -60,12 +60,12 @@ fn grow_topic(image: &mut Image, more: &MorePartitions, loads: &mut Loads) -> Re
 }
 
 fn check_growth(known: i32, asked: i32) -> Result<usize, Error> {
-    let refuse = |message| Err(Error::new(Code::InvalidPartitions, message));
+    let reject = |message| Err(Error::new(Code::InvalidPartitions, message));
     check_partition_count(asked)?;
     match asked.saturating_sub(known) {
         added @ 1.. => Ok(added as usize),
-        0 => refuse(format!("Topic already has {known} partition(s).")),
-        _ => refuse(format!("The topic currently has {known} partition(s); {asked} would not be an increase.")),
+        0 => reject(format!("Topic already has {known} partition(s).")),
+        _ => reject(format!("The topic currently has {known} partition(s); {asked} would not be an increase.")),
     }
 }
 

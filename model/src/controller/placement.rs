@@ -101,15 +101,15 @@ impl Loads {
     /// ones only when the living do not suffice; where Kafka asks for one living replica, Raft needs a majority.
     pub(super) fn place(&mut self, partitions: usize, replication: usize) -> Result<Vec<Vec<NodeId>>, Error> {
         let (registered, alive) = (self.nodes.len(), self.nodes.values().filter(|load| !load.dead).count());
-        let refuse = |why: String| {
+        let reject = |why: String| {
             let message = format!("Unable to replicate the partition {replication} time(s): {why}");
             Err(Error::new(Code::InvalidReplicationFactor, message))
         };
         if replication == 0 || replication > registered {
-            return refuse(format!("only {registered} node(s) are registered."));
+            return reject(format!("only {registered} node(s) are registered."));
         }
         if alive <= replication / 2 {
-            return refuse(format!(
+            return reject(format!(
                 "only {alive} of {registered} node(s) are up, which is not a majority of the replicas."
             ));
         }
@@ -168,23 +168,23 @@ impl Loads {
 
     /// Checks replicas that a client chose itself.
     pub(super) fn check_manual(&self, replicas: &[NodeId], replication: usize) -> Result<(), Error> {
-        let refuse = |message: String| Err(Error::new(Code::InvalidReplicaAssignment, message));
+        let reject = |message: String| Err(Error::new(Code::InvalidReplicaAssignment, message));
         if replicas.is_empty() {
-            return refuse("The manual partition assignment includes an empty replica list.".to_owned());
+            return reject("The manual partition assignment includes an empty replica list.".to_owned());
         }
         if replicas.len() != replication {
-            return refuse(format!(
+            return reject(format!(
                 "The manual partition assignment includes a partition with {} replica(s), but other partitions have {replication}.",
                 replicas.len()
             ));
         }
         for (place, node) in replicas.iter().enumerate() {
             if replicas[..place].contains(node) {
-                return refuse(format!("The manual partition assignment includes the node {node} more than once."));
+                return reject(format!("The manual partition assignment includes the node {node} more than once."));
             }
             match self.nodes.get(node) {
                 None => {
-                    return refuse(format!(
+                    return reject(format!(
                         "The manual partition assignment includes node {node}, which is not registered."
                     ));
                 }
@@ -193,23 +193,23 @@ impl Loads {
             }
         }
         if replicas.iter().all(|node| self.is_dead(*node)) {
-            return refuse("All nodes of a partition in the manual partition assignment are down.".to_owned());
+            return reject("All nodes of a partition in the manual partition assignment are down.".to_owned());
         }
         Ok(())
     }
 
     /// Checks the target `nodes` of a reassignment. `known` are the partition's current nodes.
     pub(super) fn check_wanted(&self, nodes: &[NodeId], known: &[NodeId]) -> Result<(), Error> {
-        let refuse = |message: String| Err(Error::new(Code::InvalidReplicaAssignment, message));
+        let reject = |message: String| Err(Error::new(Code::InvalidReplicaAssignment, message));
         let old = |node: &NodeId| known.contains(node);
         let movable = Loads { nodes: self.nodes.clone(), replicas_max: usize::MAX };
         movable.check_manual(nodes, nodes.len())?;
         if let Some(dead) = nodes.iter().find(|node| !old(node) && self.is_dead(**node)) {
-            return refuse(format!("Node {dead} is down and cannot receive a replica."));
+            return reject(format!("Node {dead} is down and cannot receive a replica."));
         }
         let living = nodes.iter().filter(|node| !self.is_dead(**node)).count();
         if living <= nodes.len() / 2 {
-            return refuse(format!(
+            return reject(format!(
                 "Only {living} of the {} requested nodes are up, which is not a majority.",
                 nodes.len()
             ));

@@ -141,7 +141,7 @@ pub struct AlterReplicas {
 pub struct ReplicaChange {
     pub topic: String,
     pub index: PartitionIndex,
-    /// If given, the change is refused unless the placement has this revision.
+    /// If given, the change is rejected unless the placement has this revision.
     pub revision: Option<u32>,
     pub to: Wanted,
 }

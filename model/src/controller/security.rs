@@ -65,7 +65,7 @@ pub struct Switches {
     pub login_required: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub authorization: Authorization,
-    /// A closed cluster also refuses what lacks only a strict right (ADR 021). Storage level 5.
+    /// A closed cluster also rejects what lacks only a strict right (ADR 021). Storage level 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_strict: bool,
 }
@@ -79,7 +79,7 @@ pub enum Authorization {
     Open,
     /// It is served, and listed.
     Watch,
-    /// It is refused.
+    /// It is rejected.
     Closed,
 }
 

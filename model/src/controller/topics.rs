@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::controller::configs::rules;
 use crate::controller::image::Configs;
-use crate::controller::internal::refuse_change;
+use crate::controller::internal::reject_change;
 use crate::controller::placement::{Loads, Terms};
 use crate::controller::{Code, ConfigResource, Error, Image, Partition, Topic, internal};
 use crate::ids::{GroupId, NodeId, TopicId};
@@ -76,17 +76,17 @@ pub struct DeletedTopic {
 
 /// Kafka's rule for topic names (org.apache.kafka.common.internals.Topic).
 pub fn check_topic_name(name: &str) -> Result<(), Error> {
-    let refuse = |why: String| Err(Error::new(Code::InvalidTopic, why));
+    let reject = |why: String| Err(Error::new(Code::InvalidTopic, why));
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     match name {
-        "" => refuse("Topic name is invalid: the empty string is not allowed".to_owned()),
-        "." | ".." => refuse("Topic name is invalid: '.' or '..' is not allowed".to_owned()),
-        _ if name.len() > limits::TOPIC_NAME_BYTES_MAX => refuse(format!(
+        "" => reject("Topic name is invalid: the empty string is not allowed".to_owned()),
+        "." | ".." => reject("Topic name is invalid: '.' or '..' is not allowed".to_owned()),
+        _ if name.len() > limits::TOPIC_NAME_BYTES_MAX => reject(format!(
             "Topic name is invalid: the length of '{}' is longer than the max allowed length {}",
             name.chars().take(limits::TOPIC_NAME_BYTES_MAX).collect::<String>(),
             limits::TOPIC_NAME_BYTES_MAX
         )),
-        _ if !name.chars().all(legal) => refuse(format!(
+        _ if !name.chars().all(legal) => reject(format!(
             "Topic name is invalid: '{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
         )),
         _ => Ok(()),
@@ -247,7 +247,7 @@ fn delete_topic(image: &mut Image, named: &TopicRef) -> Result<DeletedTopic, Err
             .ok_or_else(|| Error::new(Code::UnknownTopicId, format!("This server does not host topic id {id}."))),
     };
     let topic = found?.clone();
-    refuse_change(&topic)?;
+    reject_change(&topic)?;
     image.remove_topic(&topic);
     check!(image.topic_by_id(topic.id).is_none(), TopicIndexesAgree, "{} is still there", topic.name);
     Ok(DeletedTopic { name: topic.name.clone(), id: topic.id })
@@ -266,18 +266,18 @@ pub(super) fn check_partition_count(count: i32) -> Result<(), Error> {
 }
 
 fn check_assignments(new: &NewTopic, loads: &Loads) -> Result<Vec<Vec<NodeId>>, Error> {
-    let refuse = |code, message: &str| Err(Error::new(code, message));
+    let reject = |code, message: &str| Err(Error::new(code, message));
     if new.replication != -1 {
         let message = "A manual partition assignment was specified, but replication factor was not set to -1.";
-        return refuse(Code::InvalidRequest, message);
+        return reject(Code::InvalidRequest, message);
     }
     if new.partitions != -1 {
         let message = "A manual partition assignment was specified, but numPartitions was not set to -1.";
-        return refuse(Code::InvalidRequest, message);
+        return reject(Code::InvalidRequest, message);
     }
     if !new.assignments.keys().copied().eq(0..new.assignments.len() as i32) {
         let message = "partitions should be a consecutive 0-based integer sequence";
-        return refuse(Code::InvalidReplicaAssignment, message);
+        return reject(Code::InvalidReplicaAssignment, message);
     }
     check_partition_count(i32::try_from(new.assignments.len()).unwrap_or(i32::MAX))?;
     let replication = new.assignments.get(&0).map_or(0, Vec::len);

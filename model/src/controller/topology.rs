@@ -50,9 +50,9 @@ pub use declared::Declared;
 pub use error::{EntityKind, TopologyError};
 pub use kinds::{BUCKET_PREFIX, LogKind};
 pub use name::{is_topic_name, topic_name};
-pub use operations::{KindRefusal, LogOperation};
+pub use operations::{KindRejection, LogOperation};
 pub use policies::{AppliesTo, Policy};
-pub(super) use queues::refuse_growth;
+pub(super) use queues::reject_growth;
 pub use retry::TypedRetry;
 pub use route::{NoExchange, Route};
 pub use stream_arguments::{RetentionArguments, age_ms};
@@ -90,7 +90,7 @@ pub enum TopologyChange {
     },
     DeleteExchange {
         name: String,
-        /// Refused if it is the source of a binding.
+        /// Rejected if it is the source of a binding.
         if_unused: bool,
     },
     Bind(Binding),
@@ -122,7 +122,7 @@ pub enum TopologyChange {
     /// [`TopologyChange::SetPolicyAs`] whose delivery limit spares classic queues, unless the policy is stored
     /// unchanged with a limit for all. Storage level 4.
     SetPolicySparingClassic(String, Policy, Args),
-    /// [`TopologyChange::DeclareQueueAs`] that is refused where the queue would take over a topic. Storage level 4.
+    /// [`TopologyChange::DeclareQueueAs`] that is rejected where the queue would take over a topic. Storage level 4.
     DeclareQueueApart(NewQueue, Args),
     /// Storage level 4.
     DeclareStream(NewStream),
@@ -363,9 +363,9 @@ impl Image {
     /// Tells whether anything changed.
     ///
     /// # Errors
-    /// The change is refused, and the copy stays as it was.
+    /// The change is rejected, and the copy stays as it was.
     pub fn try_topology(&mut self, command: TopologyCommand, terms: &Terms) -> Result<bool, TopologyError> {
-        self.require(command.change.level()).map_err(|refusal| TopologyError::Limit(refusal.to_string()))?;
+        self.require(command.change.level()).map_err(|rejection| TopologyError::Limit(rejection.to_string()))?;
 
         let mut draft = self.clone();
         let (changed, outcome) = change_topology(&mut draft, command, terms);

@@ -7,7 +7,7 @@ use super::{Classic, Code, CoordinatorMachine, Group, Kind, Phase, Who};
 use crate::assign::TopicPartition;
 use crate::planted::{self, Bug};
 
-/// An answer, a refusal, or `None`: not yet.
+/// An answer, a rejection, or `None`: not yet.
 pub type Answer<T> = Option<Result<T, Code>>;
 
 /// The response to JoinGroup.

@@ -1,5 +1,5 @@
-//! The limits of a shard. They come from the leader's settings and are replicated, so that all replicas refuse alike.
-//! Invariant: a limit refuses only growth. Existing groups keep working when a limit is lowered.
+//! The limits of a shard. They come from the leader's settings and are replicated, so that all replicas reject alike.
+//! Invariant: a limit rejects only growth. Existing groups keep working when a limit is lowered.
 
 use serde::{Deserialize, Serialize};
 

@@ -26,7 +26,7 @@ const LENGTH_BYTES: usize = 5;
 
 /// Why a command is not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GrowthRefusal {
+pub enum GrowthRejection {
     /// The shard has no room; clients give up at this code.
     Full(Code),
     /// The id of the group is longer than [`GROUP_ID_BYTES_MAX`].
@@ -41,8 +41,8 @@ impl CoordinatorMachine {
     /// Admits a command for proposal. Returns an upper bound of the bytes that it adds.
     ///
     /// # Errors
-    /// As [`GrowthRefusal`] says.
-    pub fn admit(&self, command: &Command, tally: &mut Tally) -> Result<usize, GrowthRefusal> {
+    /// As [`GrowthRejection`] says.
+    pub fn admit(&self, command: &Command, tally: &mut Tally) -> Result<usize, GrowthRejection> {
         match command {
             Command::Commit(commit) => self.check_ids(&commit.who, false)?,
             Command::Join(join) => self.check_ids(&join.who, join.is_new)?,
@@ -53,7 +53,7 @@ impl CoordinatorMachine {
                 self.check_ids(&pending.commit.who, false)?;
             }
             Command::Transaction(Named(command)) => {
-                self.check_transaction(command).map_err(GrowthRefusal::Transaction)?
+                self.check_transaction(command).map_err(GrowthRejection::Transaction)?
             }
             _ => {}
         }
@@ -68,10 +68,10 @@ impl CoordinatorMachine {
         }
         match command {
             Command::Commit(_) | Command::Transaction(Named(TransactionCommand::CommitOffsets(_))) => {
-                Err(GrowthRefusal::Full(Code::InvalidCommitOffsetSize))
+                Err(GrowthRejection::Full(Code::InvalidCommitOffsetSize))
             }
-            Command::Transaction(_) => Err(GrowthRefusal::Transaction(TransactionCode::Full)),
-            _ => Err(GrowthRefusal::Full(Code::GroupMaxSizeReached)),
+            Command::Transaction(_) => Err(GrowthRejection::Transaction(TransactionCode::Full)),
+            _ => Err(GrowthRejection::Full(Code::GroupMaxSizeReached)),
         }
     }
 
@@ -85,12 +85,12 @@ impl CoordinatorMachine {
     ///
     /// # Errors
     /// `GroupId`, `MemberId`.
-    pub fn check_ids(&self, who: &Who, is_new: bool) -> Result<(), GrowthRefusal> {
+    pub fn check_ids(&self, who: &Who, is_new: bool) -> Result<(), GrowthRejection> {
         if who.group.len() > GROUP_ID_BYTES_MAX && !self.groups.contains_key(&who.group) {
-            return Err(GrowthRefusal::GroupId);
+            return Err(GrowthRejection::GroupId);
         }
         let longest = who.member.len().max(who.instance.as_ref().map_or(0, String::len));
-        if is_new && longest > GROUP_ID_BYTES_MAX { Err(GrowthRefusal::MemberId) } else { Ok(()) }
+        if is_new && longest > GROUP_ID_BYTES_MAX { Err(GrowthRejection::MemberId) } else { Ok(()) }
     }
 
     /// Bytes that the command adds at most, if it is accepted.

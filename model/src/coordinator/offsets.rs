@@ -121,14 +121,14 @@ impl CoordinatorMachine {
     ) -> Vec<Result<(), Code>> {
         let group = self.groups.get_mut(id).filter(|group| group.share().is_none());
         let Some(group) = group else { return vec![Err(Code::GroupIdNotFound); topic_partitions.len()] };
-        let refusal = |topic_partition: &TopicPartition, name: &str| match group.subscribes(topic_partition, name) {
+        let rejection = |topic_partition: &TopicPartition, name: &str| match group.subscribes(topic_partition, name) {
             Some(true) => Some(Code::GroupSubscribedToTopic),
             Some(false) => None,
             None => (!group.is_empty()).then_some(Code::NonEmptyGroup),
         };
-        let refusals: Vec<_> =
-            topic_partitions.iter().map(|(topic_partition, name)| refusal(topic_partition, name)).collect();
-        let allowed = topic_partitions.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
+        let rejections: Vec<_> =
+            topic_partitions.iter().map(|(topic_partition, name)| rejection(topic_partition, name)).collect();
+        let allowed = topic_partitions.iter().zip(&rejections).filter(|(_, rejection)| rejection.is_none());
         let allowed: BTreeSet<TopicPartition> = allowed.map(|((topic_partition, _), _)| *topic_partition).collect();
         let gone = allowed
             .iter()
@@ -137,7 +137,7 @@ impl CoordinatorMachine {
             .sum();
         self.forget(gone);
         self.drop_pending(id, |topic_partition| allowed.contains(topic_partition));
-        refusals.into_iter().map(|refusal| refusal.map_or(Ok(()), Err)).collect()
+        rejections.into_iter().map(|rejection| rejection.map_or(Ok(()), Err)).collect()
     }
 
     pub(super) fn expire_offsets(&mut self, at: At, retention: Retention) -> u64 {

@@ -52,14 +52,14 @@ pub struct ShareCommand {
     pub change: ShareChange,
 }
 
-/// Each change may be repeated. One that finds no living share group is refused with `GroupIdNotFound`.
+/// Each change may be repeated. One that finds no living share group is rejected with `GroupIdNotFound`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShareChange {
-    /// Creates the group if there is none, for AlterShareGroupOffsets. Refused if it has members.
+    /// Creates the group if there is none, for AlterShareGroupOffsets. Rejected if it has members.
     Create,
     /// Notes a topic before the group's first cursor in it is opened. A known topic stays as it is.
     RecordTopic(ReadTopic),
-    /// Refused if the group has members.
+    /// Rejected if the group has members.
     ForgetTopic(TopicId),
     /// Removes the group of this index, if it is being deleted.
     EndDeletion { index: u64 },

@@ -15,7 +15,7 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use command::{
-    AckSetRefusal, Backoff, Command, Config, CursorId, DeadLetter, Fact, Ranges, Reason, Reply, Settlement, Verdict,
+    AckSetRejection, Backoff, Command, Config, CursorId, DeadLetter, Fact, Ranges, Reason, Reply, Settlement, Verdict,
 };
 pub use dispatch::{ConsumerId, Dispatch, Dispatched};
 pub use outbox::{Dead, Inbox, Sending, Taking};
@@ -52,8 +52,8 @@ impl AckSet {
     /// Applies one command at the time `at.leader_ts`, and adds the changed rows to `rows`.
     ///
     /// # Errors
-    /// The command is refused and has no effect. Each settlement of a `Settle` is accepted or refused by itself.
-    pub fn apply(&mut self, at: At, command: Command, rows: &mut Vec<Row>) -> Result<Reply, AckSetRefusal> {
+    /// The command is rejected and has no effect. Each settlement of a `Settle` is accepted or rejected by itself.
+    pub fn apply(&mut self, at: At, command: Command, rows: &mut Vec<Row>) -> Result<Reply, AckSetRejection> {
         self.wake(at.leader_ts);
         let result = self.command(at, command);
         self.raise_floor();
@@ -90,7 +90,7 @@ impl AckSet {
         self.reserved = bytes;
     }
 
-    fn command(&mut self, at: At, command: Command) -> Result<Reply, AckSetRefusal> {
+    fn command(&mut self, at: At, command: Command) -> Result<Reply, AckSetRejection> {
         let changed = match command {
             Command::Publish { next, facts } => self.publish(at, next, &facts)?,
             Command::Settle(settlements) => {

@@ -40,7 +40,7 @@ impl Tag {
 impl controller::Command {
     pub fn level(&self) -> Level {
         match self {
-            // Below level 5 every build's apply refuses these features, without naming the remedy.
+            // Below level 5 every build's apply rejects these features, without naming the remedy.
             Self::UpdateFeatures(update) if update.level_of(TRANSACTION_VERSION).is_some() => V5,
             Self::UpdateFeatures(update) if update.level_of(SHARE_VERSION).is_some() => V5,
             Self::Found { .. }
@@ -54,7 +54,7 @@ impl controller::Command {
             | Self::UpdateFeatures(_) => V1,
             // An upgrade raises the level and so cannot wait for it. The leader checks the build of every node instead.
             Self::Upgrade(_) => V1,
-            // The founders' data folders are at the level already, so they refuse the nodes of older builds.
+            // The founders' data folders are at the level already, so they reject the nodes of older builds.
             Self::Begin(_) => V1,
             Self::Secure(changes) => highest(changes.0.iter().map(SecurityChange::level)).max(V4),
             Self::SwitchStreams(_) => V4,

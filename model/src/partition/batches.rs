@@ -1,4 +1,4 @@
-//! Applies an append entry. Each batch is judged new, duplicate or refused; only a new batch gets offsets.
+//! Applies an append entry. Each batch is judged new, duplicate or rejected; only a new batch gets offsets.
 //! Invariant: every other batch is recorded as dead, so that readers skip it.
 
 mod placed;
@@ -16,12 +16,12 @@ use crate::planted::{self, Bug};
 use crate::producer::SequenceCheck;
 use crate::record::BatchFacts;
 use crate::stream::{
-    ApplyContext, Audience, Block, CursorRef, IdRefusal, Position, Run, UnmetCondition, WantedId, ledger, mirror,
+    ApplyContext, Audience, Block, CursorRef, IdRejection, Position, Run, UnmetCondition, WantedId, ledger, mirror,
 };
 use crate::transaction::{End, Step};
 use crate::{check, limits};
 
-const MIRRORED: AppendError = AppendError::Id(IdRefusal::Unmet(UnmetCondition::Mirrored));
+const MIRRORED: AppendError = AppendError::Id(IdRejection::Unmet(UnmetCondition::Mirrored));
 
 enum Judgement {
     New(BatchFacts, Run),
@@ -91,7 +91,7 @@ impl PartitionMachine {
 
     fn begin_append(&mut self, at: At, payload: &Payload, out: &mut Out) -> Appending {
         out.writes.extend(self.forget_producers(at));
-        // Otherwise only a new deduplication key drops expired ones, and a full stream may refuse every new key.
+        // Otherwise only a new deduplication key drops expired ones, and a full stream may reject every new key.
         if self.stream.uses_spare() {
             for key in self.cursors.forget_expired(at, out) {
                 self.stream.set_original(key, None);
@@ -133,7 +133,7 @@ impl PartitionMachine {
         }
 
         if meta.is_some_and(|meta| meta.id.is_some() && meta.once.is_some()) && self.room() == 0 {
-            return Err(IdRefusal::StreamFull.into());
+            return Err(IdRejection::StreamFull.into());
         }
         Ok(Judgement::New(facts, self.judge_by_stream(batch, &facts, meta, audience)?))
     }
@@ -145,7 +145,7 @@ impl PartitionMachine {
         facts: &BatchFacts,
         meta: Option<&MessageMeta>,
         audience: &Audience,
-    ) -> Result<Run, IdRefusal> {
+    ) -> Result<Run, IdRejection> {
         let block = Block::of_batch(batch, facts.record_count);
         let condition = meta.and_then(MessageMeta::condition).unwrap_or_default();
         let wanted = meta.and_then(|meta| meta.id).unwrap_or(WantedId::Next);
@@ -161,7 +161,7 @@ impl PartitionMachine {
         if wanted.is_chosen() && self.stream.is_full() {
             let is_spared = self.has_spare() && (deletes() || self.stream.continues_run(ids, facts));
             if !is_spared {
-                return Err(IdRefusal::StreamFull);
+                return Err(IdRejection::StreamFull);
             }
         }
         Ok(ids)
@@ -261,7 +261,7 @@ impl PartitionMachine {
         let key = meta.filter(|meta| meta.id.is_some()).and_then(|meta| meta.once);
         if let Some(position) = key.and_then(|once| self.stream.original(once.key)) {
             return match meta.and_then(MessageMeta::condition) {
-                Some(_) => AppendReply::Err(IdRefusal::Unmet(UnmetCondition::Duplicate(position.offset)).into()),
+                Some(_) => AppendReply::Err(IdRejection::Unmet(UnmetCondition::Duplicate(position.offset)).into()),
                 None => AppendReply::Identified { position, is_new: false },
             };
         }

@@ -8,17 +8,17 @@ use super::{Out, PartitionMachine, Write};
 use crate::append::AppendError;
 use crate::apply::At;
 use crate::cursor::ackset::{
-    AckSet, AckSetRefusal, Command, Config, CursorId, Fact, Inbox, Key, Ranges, Reason, Reply, Row, Settlement, Taking,
-    Value, Verdict,
+    AckSet, AckSetRejection, Command, Config, CursorId, Fact, Inbox, Key, Ranges, Reason, Reply, Row, Settlement,
+    Taking, Value, Verdict,
 };
-use crate::cursor::{Batch, CursorCommand, CursorRefusal, DeadLetterMeta, MessageMeta, Once, Recent};
+use crate::cursor::{Batch, CursorCommand, CursorRejection, DeadLetterMeta, MessageMeta, Once, Recent};
 use crate::invariants::InvariantId;
 use crate::planted::{self, Bug};
 use crate::stream::Extent;
 use crate::{check, limits};
 
 /// The outcome of one command.
-pub(super) type Outcome = Result<Reply, CursorRefusal>;
+pub(super) type Outcome = Result<Reply, CursorRejection>;
 
 /// The cursors of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -132,7 +132,7 @@ impl Cursors {
         self.settle_all(at, Verdict::Accept, gaps.iter().copied(), out);
     }
 
-    /// Settles these messages in every cursor. A refusal breaks an invariant.
+    /// Settles these messages in every cursor. A rejection breaks an invariant.
     fn settle_all(&mut self, at: At, verdict: Verdict, ranges: impl IntoIterator<Item = (i64, i64)>, out: &mut Out) {
         let settlement = Settlement { verdict, ranges: Ranges::of(ranges) };
         for (number, cursor) in &mut self.open {
@@ -156,7 +156,7 @@ impl Cursors {
             }
             CursorCommand::Open { cursor, config } => self.begin(at, extent, cursor, config, out),
             CursorCommand::Close { cursor } => {
-                let gone = self.open.remove(&cursor).ok_or(CursorRefusal::NoCursor)?;
+                let gone = self.open.remove(&cursor).ok_or(CursorRejection::NoCursor)?;
                 let rows = gone.rows().into_iter().map(|row| Row { value: None, ..row });
                 written(cursor, rows.collect(), out);
                 Ok(Reply::Changed(0))
@@ -174,7 +174,7 @@ impl Cursors {
 
     fn begin(&mut self, at: At, Extent { start, next }: Extent, cursor: u32, config: Config, out: &mut Out) -> Outcome {
         if self.open.len() >= limits::CURSORS_PER_LOG_MAX {
-            return Err(AckSetRefusal::TooMany.into());
+            return Err(AckSetRejection::TooMany.into());
         }
         let mut begun = AckSet::default();
         for command in
@@ -188,7 +188,7 @@ impl Cursors {
     }
 
     fn apply(&mut self, at: At, cursor: u32, command: Command, out: &mut Out) -> Outcome {
-        let set = self.open.get_mut(&cursor).ok_or(CursorRefusal::NoCursor)?;
+        let set = self.open.get_mut(&cursor).ok_or(CursorRejection::NoCursor)?;
         let mut rows = Vec::new();
         let reply = set.apply(at, command, &mut rows);
         written(cursor, rows, out);
@@ -214,10 +214,10 @@ impl Cursors {
 }
 
 /// Bounds a command by the log's real extent, which its proposer may not have known.
-fn within(extent: Extent, command: Command) -> Result<Command, AckSetRefusal> {
+fn within(extent: Extent, command: Command) -> Result<Command, AckSetRejection> {
     match command {
         Command::Publish { facts, .. } => Ok(Command::Publish { next: extent.next, facts }),
-        Command::LogStart(start) if start > extent.start => Err(AckSetRefusal::OutOfRange),
+        Command::LogStart(start) if start > extent.start => Err(AckSetRejection::OutOfRange),
         other => Ok(other),
     }
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use super::{Out, PartitionMachine, State, Write};
 use crate::apply::At;
-use crate::cursor::ackset::AckSetRefusal;
-use crate::stream::{Contents, Extent, Key, Outline, StreamRefusal, UnmetCondition};
+use crate::cursor::ackset::AckSetRejection;
+use crate::stream::{Contents, Extent, Key, Outline, StreamRejection, UnmetCondition};
 
 /// Leaves later appends room to count on.
 pub(super) const OFFSET_MAX: i64 = i64::MAX / 2;
@@ -27,19 +27,19 @@ impl PartitionMachine {
         Contents { rows, recent }
     }
 
-    pub(super) fn begin_load(&mut self, at: At, outline: Outline, out: &mut Out) -> Result<u64, StreamRefusal> {
+    pub(super) fn begin_load(&mut self, at: At, outline: Outline, out: &mut Out) -> Result<u64, StreamRejection> {
         if self.stream.is_loading() && self.outline() == outline {
             return Ok(0);
         }
         if !self.stream.has_head() || self.cursors().next().is_some() {
-            return Err(StreamRefusal::NotOwnTopic);
+            return Err(StreamRejection::NotOwnTopic);
         }
         if self.state.next_offset > 0 || self.stream.consumer_count() > 0 || self.stream.is_loading() {
-            return Err(StreamRefusal::Id(UnmetCondition::Unexpected(self.state.next_offset).into()));
+            return Err(StreamRejection::Id(UnmetCondition::Unexpected(self.state.next_offset).into()));
         }
         let Outline { start, next, max_timestamp, max_timestamp_offset } = outline;
         if !(0..=next).contains(&start) || next > OFFSET_MAX {
-            return Err(AckSetRefusal::OutOfRange.into());
+            return Err(AckSetRejection::OutOfRange.into());
         }
 
         self.state = State { next_offset: next, max_timestamp, max_timestamp_offset, ..self.state };
@@ -51,13 +51,13 @@ impl PartitionMachine {
         Ok(1)
     }
 
-    pub(super) fn end_load(&mut self, at: At, contents: Contents, out: &mut Out) -> Result<u64, StreamRefusal> {
+    pub(super) fn end_load(&mut self, at: At, contents: Contents, out: &mut Out) -> Result<u64, StreamRejection> {
         if !self.stream.is_loading() {
             return Ok(0);
         }
         let extent = self.extent();
         if !self.stream.end_load(contents.rows, extent) {
-            return Err(AckSetRefusal::OutOfRange.into());
+            return Err(AckSetRejection::OutOfRange.into());
         }
         out.writes.extend(self.stream.rows().map(Write::Stream));
         self.cursors.put_recent_keys(contents.recent, out);

@@ -5,10 +5,10 @@ use super::load::OFFSET_MAX;
 use super::{Out, PartitionMachine, set_log_start};
 use crate::apply::At;
 use crate::mirror::MirrorPhase::{Copying, Frozen, Open, Released};
-use crate::mirror::{Mirror, MirrorChange, MirrorPhase, MirrorRefusal};
+use crate::mirror::{Mirror, MirrorChange, MirrorPhase, MirrorRejection};
 use crate::stream::{self, LedgerCommand, ledger};
 
-type Result<T> = std::result::Result<T, MirrorRefusal>;
+type Result<T> = std::result::Result<T, MirrorRejection>;
 
 pub(super) fn apply(log: &mut PartitionMachine, at: At, epoch: u64, change: MirrorChange, out: &mut Out) -> Result<()> {
     let mirror = match change {
@@ -31,9 +31,9 @@ pub(super) fn apply(log: &mut PartitionMachine, at: At, epoch: u64, change: Mirr
 
 /// The log's state with the epoch of a command, unless that command is fenced.
 pub(super) fn state_at(log: &PartitionMachine, epoch: u64) -> Result<Mirror> {
-    let mirror = stream::mirror::state(&log.stream).ok_or(MirrorRefusal::NotMirror)?;
+    let mirror = stream::mirror::state(&log.stream).ok_or(MirrorRejection::NotMirror)?;
     if epoch < mirror.epoch {
-        return Err(MirrorRefusal::Fenced { epoch: mirror.epoch });
+        return Err(MirrorRejection::Fenced { epoch: mirror.epoch });
     }
     Ok(Mirror { epoch, ..mirror })
 }
@@ -49,20 +49,20 @@ fn first_state(log: &PartitionMachine, epoch: u64, change: &MirrorChange) -> Res
         return Ok(Mirror { epoch, phase: Open, opened_at: start, copied_back: start, ..Mirror::default() });
     }
     if log.next_offset() > 0 || log.stream.has_expired() {
-        return Err(MirrorRefusal::Used);
+        return Err(MirrorRejection::Used);
     }
     Ok(Mirror { epoch, ..Mirror::default() })
 }
 
 fn next_state(log: &PartitionMachine, mirror: Mirror, change: &MirrorChange) -> Result<Mirror> {
     let next = log.next_offset();
-    let wrong_end = MirrorRefusal::WrongEnd { end: next };
+    let wrong_end = MirrorRejection::WrongEnd { end: next };
     let enter = |phase: MirrorPhase| Mirror { phase, refused_at_ms: None, ..mirror };
     let opened_at = mirror.opened_at.or(Some(next));
 
     Ok(match (change, mirror.phase) {
         (MirrorChange::Release, _) => Mirror { opened_at, copied_back: None, ..enter(Released) },
-        (_, Released) => return Err(MirrorRefusal::WrongPhase(Released)),
+        (_, Released) => return Err(MirrorRejection::WrongPhase(Released)),
 
         (MirrorChange::Begin, _)
         | (MirrorChange::Adopt, Open | Frozen)
@@ -89,13 +89,13 @@ fn next_state(log: &PartitionMachine, mirror: Mirror, change: &MirrorChange) -> 
         (MirrorChange::Freeze, Copying) => Mirror { copied_back: Some(next), ..enter(Frozen) },
         (MirrorChange::Freeze, Open) => enter(Frozen),
 
-        (_, phase) => return Err(MirrorRefusal::WrongPhase(phase)),
+        (_, phase) => return Err(MirrorRejection::WrongPhase(phase)),
     })
 }
 
 fn trim(log: &mut PartitionMachine, at: At, before: i64, out: &mut Out) -> Result<()> {
     if !(0..=OFFSET_MAX).contains(&before) {
-        return Err(MirrorRefusal::Misplaced { offset: before });
+        return Err(MirrorRejection::Misplaced { offset: before });
     }
     let passes_end = before > log.next_offset();
     follow_start(log, at, before, out);
@@ -125,10 +125,10 @@ pub(super) fn follow_start(log: &mut PartitionMachine, at: At, start: i64, out: 
 
 fn remove(log: &mut PartitionMachine, ranges: &[(i64, i64)]) -> Result<()> {
     if let Some(&(offset, _)) = ranges.iter().find(|(from, to)| from > to || !log.stream.has_head()) {
-        return Err(MirrorRefusal::Misplaced { offset });
+        return Err(MirrorRejection::Misplaced { offset });
     }
     if !log.has_spare() {
-        return Err(MirrorRefusal::Full);
+        return Err(MirrorRejection::Full);
     }
     let extent = log.extent();
     for &(from, to) in ranges {

@@ -1,7 +1,7 @@
 //! Relocation: compaction appends the live records of a range of offsets again, in one entry that then stands for the
 //! range. The original entries can be purged once nothing below a checkpoint is needed. Cursors learn which records are
 //! gone. Invariants: ranges do not overlap and end at or below the clean end; below it a key has at most one record,
-//! and no original entry is read. A later relocation replaces an earlier one; a stale one is refused.
+//! and no original entry is read. A later relocation replaces an earlier one; a stale one is rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::append::AppendReply;
-use crate::cursor::{CursorRefusal, ackset};
+use crate::cursor::{CursorRejection, ackset};
 use crate::{command, stream};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,9 +19,9 @@ pub enum Reply {
     /// Whether the relocation took effect. It does not if another relocation or a deletion came first.
     Relocated(bool),
     /// One reply per command of a cursor batch, in order.
-    Cursors(Vec<Result<ackset::Reply, CursorRefusal>>),
+    Cursors(Vec<Result<ackset::Reply, CursorRejection>>),
     /// One reply per command of a stream batch, in order.
-    Stream(Vec<Result<stream::Reply, stream::StreamRefusal>>),
+    Stream(Vec<Result<stream::Reply, stream::StreamRejection>>),
 }
 
 /// Why a whole entry has no effect. A healthy cluster should see none of these.

@@ -262,7 +262,7 @@ pub struct Clean {
     /// Records below this offset are relocated; the others are in their original entries.
     pub end: i64,
     /// The number of accepted relocations. Each relocation states the number that it expects, so a stale one is
-    /// refused.
+    /// rejected.
     pub moves: u64,
     /// On a replica that started from a checkpoint: the entry that it must apply before it can read the earlier
     /// records.

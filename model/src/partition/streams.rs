@@ -9,7 +9,7 @@ use crate::limits;
 use crate::named::Named;
 use crate::stream::{
     self, ApplyContext, Batch, Change, Command, DeadlineCommand, Delivered, Identity, NamedCursorView, Reader, Row,
-    StreamRefusal, StreamState,
+    StreamRejection, StreamState,
 };
 
 impl PartitionMachine {
@@ -42,7 +42,7 @@ impl PartitionMachine {
         command: Command,
         rows: &mut Vec<Row>,
         out: &mut Out,
-    ) -> Result<stream::Reply, StreamRefusal> {
+    ) -> Result<stream::Reply, StreamRejection> {
         let context = self.prepare(&command, at, rows)?;
         let extent = context.extent;
         let changed = match command {
@@ -90,7 +90,7 @@ impl PartitionMachine {
                 0
             }
             Command::Mirror(epoch, Named(change)) => {
-                mirror::apply(self, at, epoch, change, out).map_err(StreamRefusal::Mirror)?;
+                mirror::apply(self, at, epoch, change, out).map_err(StreamRejection::Mirror)?;
                 0
             }
             Command::ExpireProducers(before_ms) => self.transactions.forget(&self.producers.expire(before_ms), out),
@@ -101,17 +101,17 @@ impl PartitionMachine {
         Ok(stream::Reply::Changed(changed))
     }
 
-    /// Refuses what a sealed, loading, mirrored or expired stream forbids, and otherwise makes room for the command.
-    fn prepare(&mut self, command: &Command, at: At, rows: &mut Vec<Row>) -> Result<ApplyContext, StreamRefusal> {
+    /// Rejects what a sealed, loading, mirrored or expired stream forbids, and otherwise makes room for the command.
+    fn prepare(&mut self, command: &Command, at: At, rows: &mut Vec<Row>) -> Result<ApplyContext, StreamRejection> {
         if self.stream.is_sealed_against(command) {
-            return Err(StreamRefusal::Id(stream::UnmetCondition::Sealed.into()));
+            return Err(StreamRejection::Id(stream::UnmetCondition::Sealed.into()));
         }
         if stream::mirror::forbids(&self.stream, command) {
-            return Err(StreamRefusal::Id(stream::UnmetCondition::Mirrored.into()));
+            return Err(StreamRejection::Id(stream::UnmetCondition::Mirrored.into()));
         }
         let adds = matches!(command, Command::Open { .. } | Command::Deadline(DeadlineCommand::Renew(_)));
         if adds && self.stream.has_expired() {
-            return Err(StreamRefusal::Id(stream::UnmetCondition::Expired.into()));
+            return Err(StreamRejection::Id(stream::UnmetCondition::Expired.into()));
         }
         let room = self.room();
         self.stream.make_room(command, room, rows);
@@ -128,18 +128,18 @@ impl PartitionMachine {
         command: DeadlineCommand,
         context: ApplyContext,
         out: &mut Out,
-    ) -> Result<u64, StreamRefusal> {
+    ) -> Result<u64, StreamRejection> {
         let changed = self.stream.change_deadlines(command, context)?;
         self.trim_to_rules(context.at, out);
         Ok(changed)
     }
 
-    fn trim_before(&mut self, before: i64, context: ApplyContext, out: &mut Out) -> Result<u64, StreamRefusal> {
+    fn trim_before(&mut self, before: i64, context: ApplyContext, out: &mut Out) -> Result<u64, StreamRejection> {
         if !self.stream.has_head() {
-            return Err(StreamRefusal::NotOwnTopic);
+            return Err(StreamRejection::NotOwnTopic);
         }
         if before > context.extent.next {
-            return Err(ackset::AckSetRefusal::OutOfRange.into());
+            return Err(ackset::AckSetRejection::OutOfRange.into());
         }
         let trimmed = self.stream.count(context.extent.start, before.max(0));
         self.raise_log_start(context.at, before, out);
@@ -151,8 +151,8 @@ impl PartitionMachine {
         &mut self,
         context: ApplyContext,
         out: &mut Out,
-        delete: impl FnOnce(&mut StreamState) -> Result<R, StreamRefusal>,
-    ) -> Result<R, StreamRefusal> {
+        delete: impl FnOnce(&mut StreamState) -> Result<R, StreamRejection>,
+    ) -> Result<R, StreamRejection> {
         let deleted = delete(&mut self.stream)?;
         self.raise_log_start(context.at, context.extent.start, out);
         Ok(deleted)

@@ -443,8 +443,8 @@ impl Reference {
         self.of_epoch(id, epoch).iter().map(|wrote| wrote.last + 1).max().unwrap_or(0)
     }
 
-    /// The reply to a duplicate or refused batch; `None` if the batch is new.
-    fn refuse(&self, facts: &BatchFacts) -> Option<AppendReply> {
+    /// The reply to a duplicate or rejected batch; `None` if the batch is new.
+    fn reject(&self, facts: &BatchFacts) -> Option<AppendReply> {
         let id = facts.producer_id;
         let epoch = facts.producer_epoch;
         let first = facts.base_sequence;
@@ -476,7 +476,7 @@ impl Reference {
             if self.history.get(&id).and_then(|all| all.last()).is_some_and(silent) {
                 self.history.remove(&id);
             }
-            if let Some(reply) = self.refuse(facts) {
+            if let Some(reply) = self.reject(facts) {
                 return reply;
             }
             let (epoch, first) = (facts.producer_epoch, facts.base_sequence as i64);

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::{AbortedTransaction, Extent, OpenTransaction, Out, PartitionMachine, Write};
-use crate::append::{AppendError, TransactionRefusal};
+use crate::append::{AppendError, TransactionRejection};
 use crate::apply::At;
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -203,31 +203,31 @@ impl PartitionMachine {
     }
 
     fn check_transaction(&self, facts: &BatchFacts, begin: Option<Begin>) -> Result<(), AppendError> {
-        let refusal = match (self.transactions.open.get(&facts.producer_id), begin) {
+        let rejection = match (self.transactions.open.get(&facts.producer_id), begin) {
             (None, _) if !facts.is_transactional() => return Ok(()),
-            (Some(_), _) if !facts.is_transactional() => TransactionRefusal::PlainBatch,
+            (Some(_), _) if !facts.is_transactional() => TransactionRejection::PlainBatch,
             (Some(open), None) if open.producer.epoch == facts.producer_epoch => return Ok(()),
             (_, None) => return Err(AppendError::Transactional),
             (Some(open), Some(begin)) if open.begin == begin && open.producer.epoch == facts.producer_epoch => {
                 return Ok(());
             }
-            (Some(open), Some(begin)) if open.begin.number < begin.number => TransactionRefusal::Unfinished,
-            (Some(_), Some(_)) => TransactionRefusal::NotOpen,
+            (Some(open), Some(begin)) if open.begin.number < begin.number => TransactionRejection::Unfinished,
+            (Some(_), Some(_)) => TransactionRejection::NotOpen,
             (None, Some(begin)) => return Ok(self.check_begin(facts.producer_id, begin)?),
         };
-        Err(refusal.into())
+        Err(rejection.into())
     }
 
-    fn check_begin(&self, producer_id: i64, begin: Begin) -> Result<(), TransactionRefusal> {
+    fn check_begin(&self, producer_id: i64, begin: Begin) -> Result<(), TransactionRejection> {
         let has_ended = self.transactions.ended.get(&producer_id).is_some_and(|ended| begin.number <= *ended);
         if has_ended && !planted::is(Bug::LateBatchOpens) {
-            return Err(TransactionRefusal::NotOpen);
+            return Err(TransactionRejection::NotOpen);
         }
         if self.stream.has_head() {
-            return Err(TransactionRefusal::OwnStream);
+            return Err(TransactionRejection::OwnStream);
         }
         if self.transactions.open.len() >= limits::OPEN_TRANSACTIONS_MAX {
-            return Err(TransactionRefusal::TooMany);
+            return Err(TransactionRejection::TooMany);
         }
         Ok(())
     }

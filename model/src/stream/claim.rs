@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::cursor::Around;
 use super::owners::OWNER_BYTES;
-use super::{Claim, Claimed, Count, Cursor, Owner, Position, StreamRefusal, Terms, When};
+use super::{Claim, Claimed, Count, Cursor, Owner, Position, StreamRejection, Terms, When};
 use crate::cursor::ackset::{Ranges, Reason, Verdict};
 use crate::limits;
 
@@ -21,7 +21,7 @@ enum Fate {
 }
 
 impl Cursor {
-    pub(super) fn claim(&mut self, claim: Claim, around: Around<'_>) -> Result<Claimed, StreamRefusal> {
+    pub(super) fn claim(&mut self, claim: Claim, around: Around<'_>) -> Result<Claimed, StreamRejection> {
         let Claim { consumer: name, token, messages, terms } = claim;
         let mut claimed = Claimed { messages: self.owners.with_token(token), dropped: Vec::new() };
         if !claimed.messages.is_empty() {
@@ -92,7 +92,7 @@ impl Cursor {
         rejected: &[Position],
         spent: &[Position],
         around: Around<'_>,
-    ) -> Result<(), StreamRefusal> {
+    ) -> Result<(), StreamRejection> {
         let mut messages = [rejected, spent].concat();
         while !messages.is_empty() && self.has_room(messages.len() * limits::CURSOR_MESSAGE_BYTES, around).is_err() {
             messages.truncate(messages.len() / 2);

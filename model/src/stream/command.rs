@@ -4,12 +4,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ConsumerConflict, Contents, DeadlineCommand, Head, Id, IdRefusal, LeaseVerdict, Position, ReaderCommand, Receipt,
+    ConsumerConflict, Contents, DeadlineCommand, Head, Id, IdRejection, LeaseVerdict, Position, ReaderCommand, Receipt,
     Rules, StreamLimits,
 };
 use crate::cursor::ackset::{self, Ranges};
 use crate::limits;
-use crate::mirror::{MirrorChange, MirrorRefusal};
+use crate::mirror::{MirrorChange, MirrorRejection};
 use crate::named::Named;
 
 /// The body of a `Tag::StreamBatch` entry: commands that are applied in order.
@@ -320,7 +320,7 @@ pub struct Claimed {
 
 /// Why a command has changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum StreamRefusal {
+pub enum StreamRejection {
     #[error("the cursor does not exist")]
     NoCursor,
     #[error("a cursor with this name already exists")]
@@ -340,13 +340,13 @@ pub enum StreamRefusal {
     )]
     NotOwnTopic,
     #[error(transparent)]
-    Id(IdRefusal),
+    Id(IdRejection),
     #[error(transparent)]
-    Invalid(#[from] ackset::AckSetRefusal),
+    Invalid(#[from] ackset::AckSetRejection),
     #[error(transparent)]
     Conflict(ConsumerConflict),
     #[error("a message in the request is not locked by this consumer: the lock may have expired")]
     NotHeld,
     #[error(transparent)]
-    Mirror(MirrorRefusal),
+    Mirror(MirrorRejection),
 }

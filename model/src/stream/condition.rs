@@ -58,7 +58,7 @@ pub struct KeyEnd {
     pub checked: i64,
 }
 
-/// Why a stream refuses a record for its rules, or for its writer's condition.
+/// Why a stream rejects a record for its rules, or for its writer's condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum UnmetCondition {
     #[error("the record is a duplicate of the record at offset {0}")]

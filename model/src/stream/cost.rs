@@ -1,5 +1,5 @@
-//! The bytes of a log that are no records: commands, and a stream's refused appends. `retention.bytes` leaves them out,
-//! or acknowledgements would push records out. Invariant: an estimate is never too low, so nothing goes too soon.
+//! The bytes of a log that are no records: commands, and a stream's rejected appends. `retention.bytes` leaves them
+//! out, or acknowledgements would push records out. Invariant: an estimate is never too low, so nothing goes too soon.
 
 use std::collections::BTreeMap;
 

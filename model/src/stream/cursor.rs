@@ -1,12 +1,12 @@
 //! One named cursor: an ack-set of the messages that are left to hand out, and the owners of those that are handed out
 //! and not acknowledged. The ack-set learns of the log's start and end only with the cursor's next command.
-//! Invariant: an acknowledgement is never refused, so a full cursor can be drained.
+//! Invariant: an acknowledgement is never rejected, so a full cursor can be drained.
 
 use serde::{Deserialize, Serialize};
 
 use super::owners::{CONSUMER_BYTES, LEASE_BYTES, OWNER_BYTES, Owners};
 use super::{
-    Change, Claimed, Delivered, Extent, Id, Leases, Owner, Part, Position, Reply, Rules, Start, StreamRefusal,
+    Change, Claimed, Delivered, Extent, Id, Leases, Owner, Part, Position, Reply, Rules, Start, StreamRejection,
     StreamState, Take,
 };
 use crate::apply::At;
@@ -86,7 +86,7 @@ pub(super) struct Around<'a> {
 }
 
 impl Cursor {
-    pub(super) fn open(identity: Identity, start: Start, around: Around<'_>) -> Result<Self, StreamRefusal> {
+    pub(super) fn open(identity: Identity, start: Start, around: Around<'_>) -> Result<Self, StreamRejection> {
         let rules = identity.rules.clone();
         let mut cursor = Cursor { identity, ..Cursor::default() };
         cursor.configure(rules, around)?;
@@ -100,7 +100,7 @@ impl Cursor {
         self.identity.bytes() + self.set.bytes() + self.owners.bytes() + self.died.bytes()
     }
 
-    pub(super) fn change(&mut self, change: Change, around: Around<'_>) -> Result<Reply, StreamRefusal> {
+    pub(super) fn change(&mut self, change: Change, around: Around<'_>) -> Result<Reply, StreamRejection> {
         self.follow_log(around)?;
         let changed = match change {
             // The cursor's log removes it.
@@ -134,13 +134,13 @@ impl Cursor {
             Change::Replace(Named(replacement)) => self.replace(replacement, around)?,
             Change::Revive(count) => self.revive(count, around),
             Change::Letters(command) if command.is_about_letters() => self.run(command, around)?,
-            Change::Letters(_) => return Err(ackset::AckSetRefusal::NotDead.into()),
+            Change::Letters(_) => return Err(ackset::AckSetRejection::NotDead.into()),
         };
         Ok(Reply::Changed(changed))
     }
 
     /// Applies a command to the ack-set, and returns the number of changed messages.
-    fn run(&mut self, command: ackset::Command, around: Around<'_>) -> Result<u64, StreamRefusal> {
+    fn run(&mut self, command: ackset::Command, around: Around<'_>) -> Result<u64, StreamRejection> {
         Ok(match self.set.apply(around.at, command, &mut self.set_rows)? {
             ackset::Reply::Changed(count) => count,
             ackset::Reply::Settled(each) => each.into_iter().sum::<Result<u64, _>>()?,
@@ -153,11 +153,11 @@ impl Cursor {
         verdict: Verdict,
         ranges: Ranges,
         around: Around<'_>,
-    ) -> Result<u64, StreamRefusal> {
+    ) -> Result<u64, StreamRejection> {
         self.run(ackset::Command::Settle(vec![Settlement { verdict, ranges }]), around)
     }
 
-    fn follow_log(&mut self, around: Around<'_>) -> Result<(), StreamRefusal> {
+    fn follow_log(&mut self, around: Around<'_>) -> Result<(), StreamRejection> {
         let Extent { start, next } = around.extent;
         let known = self.set.state().next;
         if known < next {
@@ -174,9 +174,9 @@ impl Cursor {
         Ok(())
     }
 
-    pub(super) fn configure(&mut self, mut rules: Rules, around: Around<'_>) -> Result<u64, StreamRefusal> {
+    pub(super) fn configure(&mut self, mut rules: Rules, around: Around<'_>) -> Result<u64, StreamRejection> {
         if rules.group_index() != self.rules().group_index() {
-            return Err(StreamRefusal::Exists);
+            return Err(StreamRejection::Exists);
         }
         if let Some(leases) = &mut rules.leases {
             leases.paused_until_ms = self.leases().and_then(|known| known.paused_until_ms);
@@ -196,7 +196,7 @@ impl Cursor {
         self.run(ackset::Command::Configure(config), around)
     }
 
-    pub(super) fn seek(&mut self, start: Start, around: Around<'_>) -> Result<u64, StreamRefusal> {
+    pub(super) fn seek(&mut self, start: Start, around: Around<'_>) -> Result<u64, StreamRejection> {
         let Start { offset: sought, after, read } = start;
         let may_lie_ahead = around.stream.is_upgraded() && self.leases().is_some();
         let to = if may_lie_ahead { sought.min(around.extent.next) } else { sought };
@@ -212,17 +212,17 @@ impl Cursor {
     }
 
     /// Checks that there is room for `bytes` more.
-    pub(super) fn has_room(&self, bytes: usize, around: Around<'_>) -> Result<(), StreamRefusal> {
+    pub(super) fn has_room(&self, bytes: usize, around: Around<'_>) -> Result<(), StreamRejection> {
         if self.bytes() + bytes > limits::NAMED_CURSOR_BYTES_MAX {
-            return Err(StreamRefusal::CursorFull);
+            return Err(StreamRejection::CursorFull);
         }
-        if bytes > around.room { Err(StreamRefusal::LogFull) } else { Ok(()) }
+        if bytes > around.room { Err(StreamRejection::LogFull) } else { Ok(()) }
     }
 
     /// Checks that the consumer is known, or can be added with `spare` bytes left.
-    pub(super) fn admit(&self, consumer: &str, spare: usize, around: Around<'_>) -> Result<(), StreamRefusal> {
+    pub(super) fn admit(&self, consumer: &str, spare: usize, around: Around<'_>) -> Result<(), StreamRejection> {
         if consumer.len() > limits::CURSOR_NAME_BYTES_MAX {
-            return Err(StreamRefusal::LongName);
+            return Err(StreamRejection::LongName);
         }
         if self.owners.numbers.contains_key(consumer) {
             return Ok(());
@@ -231,7 +231,7 @@ impl Cursor {
     }
 
     /// Without `in_runs` each message gets a row of its own, as storage level 4 has it.
-    fn take(&mut self, take: Take, in_runs: bool, around: Around<'_>) -> Result<Claimed, StreamRefusal> {
+    fn take(&mut self, take: Take, in_runs: bool, around: Around<'_>) -> Result<Claimed, StreamRejection> {
         let Take { consumer, token, skipped, messages: mut planned } = take;
         let messages = self.owners.with_token(token);
         if !messages.is_empty() {
@@ -278,7 +278,7 @@ impl Cursor {
     }
 
     /// Checks that there is room for those of the messages that are not pending.
-    fn has_room_for(&self, messages: &[Position], around: Around<'_>) -> Result<(), StreamRefusal> {
+    fn has_room_for(&self, messages: &[Position], around: Around<'_>) -> Result<(), StreamRejection> {
         let each = OWNER_BYTES + self.leases().map_or(0, |_| LEASE_BYTES);
         let fit = |count: usize| self.has_room(count * each + limits::CURSOR_BYTES_SPARE, around);
         fit(messages.len()).or_else(|_| {
@@ -316,7 +316,7 @@ impl Cursor {
     }
 
     /// Passes over offsets that cannot be handed out, whether they are unread or have a lease.
-    fn pass(&mut self, skipped: Ranges, around: Around<'_>) -> Result<u64, StreamRefusal> {
+    fn pass(&mut self, skipped: Ranges, around: Around<'_>) -> Result<u64, StreamRejection> {
         for (from, to) in skipped.within(around.extent.next).unwrap_or_default() {
             self.dropped += self.owners.remove_leased(from, to).len() as u64;
         }

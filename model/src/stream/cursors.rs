@@ -9,10 +9,10 @@ use super::ledger::{self, Cause};
 use super::owners::{LEASE_BYTES, OWNER_BYTES};
 use super::{
     Change, Command, ConsumerConflict, Cursor, CursorRef, Extent, Leases, RangedTake, Replacement, Reply,
-    RetentionPolicy, Row, Start, StreamRefusal, StreamState, Take,
+    RetentionPolicy, Row, Start, StreamRejection, StreamState, Take,
 };
 use crate::apply::At;
-use crate::cursor::ackset::{AckSetRefusal, Ranges};
+use crate::cursor::ackset::{AckSetRejection, Ranges};
 use crate::limits;
 use crate::named::Named;
 use crate::planted::{self, Bug};
@@ -136,15 +136,15 @@ impl StreamState {
     }
 
     /// Checks the leases that the cursor of this name is to get against those of the other cursors.
-    pub(super) fn check_leases(&self, name: &str, leases: Option<&Leases>) -> Result<(), StreamRefusal> {
+    pub(super) fn check_leases(&self, name: &str, leases: Option<&Leases>) -> Result<(), StreamRejection> {
         let Some(leases) = leases.filter(|_| self.is_upgraded()) else { return Ok(()) };
         let others = self.cursors.open.values().filter(|other| other.name() != name);
         let others: Vec<&Leases> = others.filter_map(|other| other.rules().consumer_leases()).collect();
         if leases.consumers_max.is_some_and(|max| (others.len() + self.readers().len()) as u64 >= max) {
-            return Err(StreamRefusal::Conflict(ConsumerConflict::ConsumersMax));
+            return Err(StreamRejection::Conflict(ConsumerConflict::ConsumersMax));
         }
         let is_work_queue = self.limits.retention == RetentionPolicy::WorkQueue;
-        leases.check_among(&others, is_work_queue).map_err(StreamRefusal::Conflict)
+        leases.check_among(&others, is_work_queue).map_err(StreamRejection::Conflict)
     }
 
     pub(crate) fn open(
@@ -153,27 +153,27 @@ impl StreamState {
         start: Start,
         context: ApplyContext,
         rows: &mut Vec<Row>,
-    ) -> Result<Reply, StreamRefusal> {
+    ) -> Result<Reply, StreamRejection> {
         if let Some((_, known)) = self.cursor(&identity.name) {
             return if known.identity.token == identity.token {
                 Ok(Reply::Changed(0))
             } else {
-                Err(StreamRefusal::Exists)
+                Err(StreamRejection::Exists)
             };
         }
         if self.reader(&identity.name).is_some() {
-            return Err(StreamRefusal::Exists);
+            return Err(StreamRejection::Exists);
         }
         if identity.name.len() > limits::CURSOR_NAME_BYTES_MAX {
-            return Err(StreamRefusal::LongName);
+            return Err(StreamRejection::LongName);
         }
         self.check_leases(&identity.name, identity.rules.consumer_leases())?;
         let mut numbers = 1..=limits::NAMED_CURSORS_MAX as u32;
         let number =
-            numbers.find(|number| !self.cursors.open.contains_key(number)).ok_or(StreamRefusal::TooManyCursors)?;
+            numbers.find(|number| !self.cursors.open.contains_key(number)).ok_or(StreamRejection::TooManyCursors)?;
         let room = self.room(context);
         if room < identity.bytes() + limits::CURSOR_BYTES_SPARE {
-            return Err(StreamRefusal::LogFull);
+            return Err(StreamRejection::LogFull);
         }
 
         let mut cursor =
@@ -190,7 +190,7 @@ impl StreamState {
         change: Change,
         context: ApplyContext,
         rows: &mut Vec<Row>,
-    ) -> Result<Reply, StreamRefusal> {
+    ) -> Result<Reply, StreamRejection> {
         // Cursors that overlap since before the upgrade can still change their other rules.
         if let Change::Configure(Named(rules)) = &change
             && let Some(cursor) = self.cursors.get(which)
@@ -210,7 +210,7 @@ impl StreamState {
         }
 
         let room = self.room(context);
-        let mut cursor = self.cursors.remove(which).ok_or(StreamRefusal::NoCursor)?;
+        let mut cursor = self.cursors.remove(which).ok_or(StreamRejection::NoCursor)?;
         let mut passed = passed_by(&change, context.extent);
         if cursor.set.state().next < cursor.progress.sought {
             passed.push((cursor.set.state().next, cursor.progress.sought.min(context.extent.next)));
@@ -243,12 +243,12 @@ impl StreamState {
         ranges: &Ranges,
         context: ApplyContext,
         rows: &mut Vec<Row>,
-    ) -> Result<u64, StreamRefusal> {
+    ) -> Result<u64, StreamRejection> {
         let Extent { start, next } = context.extent;
-        let within = ranges.within(next).ok_or(AckSetRefusal::Ranges)?;
+        let within = ranges.within(next).ok_or(AckSetRejection::Ranges)?;
         let within: Vec<(i64, i64)> = within.into_iter().map(|(from, to)| (from.max(start), to)).collect();
         if self.is_full() && context.room == 0 {
-            return Err(StreamRefusal::StreamFull);
+            return Err(StreamRejection::StreamFull);
         }
 
         for (from, to) in &within {

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::{
-    ApplyContext, Condition, Deadline, DeadlineCommand, Expiring, Extent, Key, Renewal, StreamRefusal, StreamState, Ttl,
+    ApplyContext, Condition, Deadline, DeadlineCommand, Expiring, Extent, Key, Renewal, StreamRejection, StreamState,
+    Ttl,
 };
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -142,7 +143,7 @@ impl StreamState {
         &mut self,
         command: DeadlineCommand,
         context: ApplyContext,
-    ) -> Result<u64, StreamRefusal> {
+    ) -> Result<u64, StreamRejection> {
         match command {
             DeadlineCommand::Renew(renewal) => self.renew(renewal, context).map(u64::from),
             DeadlineCommand::Expire(generations) => Ok(self.expire(&generations, context.extent)),
@@ -154,10 +155,10 @@ impl StreamState {
         }
     }
 
-    fn renew(&mut self, renewal: Renewal, context: ApplyContext) -> Result<bool, StreamRefusal> {
+    fn renew(&mut self, renewal: Renewal, context: ApplyContext) -> Result<bool, StreamRejection> {
         let Renewal { of, seen, token, ttl_ms } = renewal;
         if !self.has_head() {
-            return Err(StreamRefusal::NotOwnTopic);
+            return Err(StreamRejection::NotOwnTopic);
         }
         let known = self.deadline(of).map_or(0, |deadline| deadline.generation);
         let generation = token | RENEWED;
@@ -169,7 +170,7 @@ impl StreamState {
             return Ok(false);
         }
         if known == 0 && context.room == 0 {
-            return Err(StreamRefusal::StreamFull);
+            return Err(StreamRejection::StreamFull);
         }
 
         self.drop_deadline(known);

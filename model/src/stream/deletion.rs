@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::ledger::{self, Cause};
 use super::{
     ApplyContext, Change, Cursor, DeletePolicy, DeleteResult, DeleteScope, Deletion, Extent, Id, Position, Row,
-    StreamRefusal, StreamState, TrimStep,
+    StreamRejection, StreamState, TrimStep,
 };
-use crate::cursor::ackset::{AckSetRefusal, OffsetSet, Ranges};
+use crate::cursor::ackset::{AckSetRejection, OffsetSet, Ranges};
 use crate::limits;
 use crate::planted::{self, Bug};
 
@@ -31,7 +31,7 @@ impl StreamState {
         deletion: Deletion,
         context: ApplyContext,
         rows: &mut Vec<Row>,
-    ) -> Result<Vec<DeleteResult>, StreamRefusal> {
+    ) -> Result<Vec<DeleteResult>, StreamRejection> {
         self.check_deletable(context)?;
         let Deletion { ids, scope, policy } = deletion;
         let acknowledges = matches!(scope, DeleteScope::Pending(_));
@@ -39,7 +39,7 @@ impl StreamState {
         match scope {
             DeleteScope::Records(found) => offsets.extend(found.iter().map(|record| (record.id, record.offset))),
             DeleteScope::Pending(which) => {
-                let cursor = self.cursor_at(which).ok_or(StreamRefusal::NoCursor)?;
+                let cursor = self.cursor_at(which).ok_or(StreamRejection::NoCursor)?;
                 offsets.extend(ids.iter().filter_map(|id| Some((*id, cursor.owner(*id)?.offset))));
                 self.change(which, Change::Accept(offsets.keys().copied().collect()), context, rows)?;
             }
@@ -74,8 +74,8 @@ impl StreamState {
     }
 
     /// Narrows a trim to its next step, which names up to `limit` of the records that the trim would delete now.
-    pub fn plan_trim(&self, trim: &TrimStep, limit: u64, extent: Extent) -> Result<TrimPlan, StreamRefusal> {
-        let mut ranges = trim.ranges.within(extent.next).ok_or(AckSetRefusal::Ranges)?;
+    pub fn plan_trim(&self, trim: &TrimStep, limit: u64, extent: Extent) -> Result<TrimPlan, StreamRejection> {
+        let mut ranges = trim.ranges.within(extent.next).ok_or(AckSetRejection::Ranges)?;
         let wanted = self.count(extent.start, trim.end.clamp(extent.start, extent.next));
         let wanted = wanted.saturating_sub(trim.keep).min(limit);
         if wanted > 0 && trim.policy == DeletePolicy::OnlyAcknowledged {
@@ -107,7 +107,7 @@ impl StreamState {
         step: &TrimStep,
         context: ApplyContext,
         rows: &mut Vec<Row>,
-    ) -> Result<u64, StreamRefusal> {
+    ) -> Result<u64, StreamRejection> {
         self.check_deletable(context)?;
         let plan = self.plan_trim(step, u64::MAX, context.extent)?;
         // A trim to a length is how Redis clients apply retention.
@@ -132,11 +132,11 @@ impl StreamState {
         Ok(plan.count)
     }
 
-    fn check_deletable(&self, context: ApplyContext) -> Result<(), StreamRefusal> {
+    fn check_deletable(&self, context: ApplyContext) -> Result<(), StreamRejection> {
         if !self.has_head() {
-            return Err(StreamRefusal::NotOwnTopic);
+            return Err(StreamRejection::NotOwnTopic);
         }
-        if self.is_full() && context.room == 0 { Err(StreamRefusal::StreamFull) } else { Ok(()) }
+        if self.is_full() && context.room == 0 { Err(StreamRejection::StreamFull) } else { Ok(()) }
     }
 
     /// An id without a record counts as needed, as in Redis, while it is pending or lies ahead of a group.

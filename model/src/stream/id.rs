@@ -44,7 +44,7 @@ pub enum WantedId {
     /// The next id with this time.
     InMs(u64),
     Exactly(Id),
-    /// The next id, if the condition holds. A duplicate is refused, so that its writer can tell.
+    /// The next id, if the condition holds. A duplicate is rejected, so that its writer can tell.
     NextIf(Condition),
     /// As `Exactly`, or without `seq` as `InMs`, from a writer that trims the stream next. Needs storage level 5.
     Trimming {
@@ -63,7 +63,7 @@ pub enum TrimStrategy {
 
 /// Why a record gets no id, and is not appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum IdRefusal {
+pub enum IdRejection {
     #[error("the id is not greater than the last id of the stream")]
     NotGreater,
     #[error("the stream has used the last possible id")]
@@ -80,7 +80,7 @@ pub enum IdRefusal {
 }
 
 impl WantedId {
-    /// Only a chosen id names its writer's trim, since only such an id is refused in a full stream.
+    /// Only a chosen id names its writer's trim, since only such an id is rejected in a full stream.
     #[must_use]
     pub fn with_trim(self, keep: TrimStrategy) -> Self {
         match self {

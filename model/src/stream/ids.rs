@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Extent, Head, Id, IdRefusal, Key, Position, StreamRefusal, StreamState, WantedId};
+use super::{Extent, Head, Id, IdRejection, Key, Position, StreamRejection, StreamState, WantedId};
 use crate::limits;
 use crate::planted::{self, Bug};
 use crate::record::BatchFacts;
@@ -117,17 +117,17 @@ impl StreamState {
         batch: &BatchFacts,
         offset: i64,
         newest_ms: i64,
-    ) -> Result<Run, IdRefusal> {
+    ) -> Result<Run, IdRejection> {
         let wanted = if matches!(wanted, WantedId::NextIf(_)) { WantedId::Next } else { wanted };
         let Some(Head { last, .. }) = self.head else {
             let first = Position { offset, id: Id::stamped(0, offset) };
-            return if wanted == WantedId::Next { Ok(Run { first, ..PLAIN }) } else { Err(IdRefusal::NotOwnTopic) };
+            return if wanted == WantedId::Next { Ok(Run { first, ..PLAIN }) } else { Err(IdRejection::NotOwnTopic) };
         };
         if planted::is(Bug::StampGoesBack) && wanted == WantedId::Next {
             let first = Position { offset, id: Id::stamped(batch.max_timestamp, offset) };
             return Ok(Run { first, is_stamped: true });
         }
-        let next = last.next().ok_or(IdRefusal::Exhausted)?;
+        let next = last.next().ok_or(IdRejection::Exhausted)?;
 
         let by_time = Id::stamped(batch.max_timestamp.max(newest_ms), offset);
         let id = match wanted {
@@ -138,9 +138,9 @@ impl StreamState {
             WantedId::Exactly(id) => id,
         };
         if id < next {
-            return Err(IdRefusal::NotGreater);
+            return Err(IdRejection::NotGreater);
         }
-        id.plus(batch.record_count as u64 - 1).ok_or(IdRefusal::Exhausted)?;
+        id.plus(batch.record_count as u64 - 1).ok_or(IdRejection::Exhausted)?;
 
         let is_stamped = id == by_time && batch.max_timestamp >= newest_ms;
         Ok(Run { first: Position { offset, id }, is_stamped })
@@ -170,10 +170,10 @@ impl StreamState {
     }
 
     /// Replaces the counters. The proposer has compared `head.last` with the records below `checked`.
-    pub(crate) fn replace_head(&mut self, head: Head, checked: i64, extent: Extent) -> Result<(), StreamRefusal> {
-        let before = self.head.ok_or(StreamRefusal::NotOwnTopic)?;
+    pub(crate) fn replace_head(&mut self, head: Head, checked: i64, extent: Extent) -> Result<(), StreamRejection> {
+        let before = self.head.ok_or(StreamRejection::NotOwnTopic)?;
         if extent.next > checked && head.last < before.last {
-            return Err(StreamRefusal::Id(IdRefusal::NotGreater));
+            return Err(StreamRejection::Id(IdRejection::NotGreater));
         }
         self.set_head(head);
         Ok(())

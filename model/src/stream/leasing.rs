@@ -4,7 +4,7 @@
 use super::cursor::Around;
 use super::{
     Claimed, Cursor, Delivered, Extent, Id, Lease, LeaseVerdict, LeasedRange, Leases, OwnedRun, Owner, Part, Position,
-    Receipt, RetentionPolicy, StreamRefusal,
+    Receipt, RetentionPolicy, StreamRejection,
 };
 
 impl Cursor {
@@ -155,7 +155,7 @@ impl Cursor {
         &mut self,
         receipts: Vec<Receipt>,
         around: Around<'_>,
-    ) -> Result<Claimed, StreamRefusal> {
+    ) -> Result<Claimed, StreamRejection> {
         let now_ms = around.at.leader_ts;
         let is_removed =
             around.stream.limits.retention != RetentionPolicy::Limits && self.rules().dead_letter_topic.is_none();

@@ -4,9 +4,9 @@
 use super::cursor::Around;
 use super::{
     Change, Claimed, Command, Cursor, Id, IdRange, LeaseVerdict, Position, PositionRange, RangedTake, Receipt,
-    RetentionPolicy, StreamRefusal, Take,
+    RetentionPolicy, StreamRejection, Take,
 };
-use crate::cursor::ackset::{AckSetRefusal, Ranges};
+use crate::cursor::ackset::{AckSetRejection, Ranges};
 use crate::limits;
 
 impl PositionRange {
@@ -94,9 +94,9 @@ impl Cursor {
         self.note_accepted(offsets)
     }
 
-    pub(super) fn accept_offsets(&mut self, ranges: &Ranges, around: Around<'_>) -> Result<Claimed, StreamRefusal> {
+    pub(super) fn accept_offsets(&mut self, ranges: &Ranges, around: Around<'_>) -> Result<Claimed, StreamRejection> {
         let is_cumulative = self.leases().is_some_and(|leases| leases.is_cumulative);
-        for (from, to) in ranges.within(i64::MAX).ok_or(AckSetRefusal::Ranges)? {
+        for (from, to) in ranges.within(i64::MAX).ok_or(AckSetRejection::Ranges)? {
             let offsets = self.owners.remove_leased(if is_cumulative { 0 } else { from }, to);
             self.note_accepted(offsets);
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{
     ApplyContext, ConsumerConflict, Delivered, Extent, Id, Identity, Key, LeasesView, NamedCursorView, Part, Progress,
-    Reader, ReaderCommand, ReaderRef, RetentionPolicy, Row, Start, StreamLimits, StreamRefusal, StreamState,
+    Reader, ReaderCommand, ReaderRef, RetentionPolicy, Row, Start, StreamLimits, StreamRejection, StreamState,
 };
 use crate::cursor::ackset::Ranges;
 use crate::limits;
@@ -68,7 +68,7 @@ impl StreamState {
         command: ReaderCommand,
         context: ApplyContext,
         rows: &mut Vec<Row>,
-    ) -> Result<u64, StreamRefusal> {
+    ) -> Result<u64, StreamRejection> {
         match command {
             ReaderCommand::Open { reader, from } => {
                 self.open_reader(Reader { generation: context.at.index, ..reader.0 }, from, context, rows)
@@ -80,8 +80,8 @@ impl StreamState {
                 Ok(readers.iter().filter_map(|which| self.remove_reader(which)).count() as u64)
             }
             ReaderCommand::Promote { which, delivered, skipped } => {
-                let number = self.advance(&which, delivered).ok_or(StreamRefusal::NoCursor)?;
-                let (reader, delivered) = self.remove_reader(&which).ok_or(StreamRefusal::NoCursor)?;
+                let number = self.advance(&which, delivered).ok_or(StreamRejection::NoCursor)?;
+                let (reader, delivered) = self.remove_reader(&which).ok_or(StreamRejection::NoCursor)?;
                 let promoted = self.promote(&reader, delivered, skipped, context, rows);
                 if promoted.is_err() {
                     self.put_reader(number, reader, delivered);
@@ -109,13 +109,13 @@ impl StreamState {
         from: i64,
         context: ApplyContext,
         rows: &mut Vec<Row>,
-    ) -> Result<u64, StreamRefusal> {
+    ) -> Result<u64, StreamRejection> {
         let of_cursor = self.cursor(&reader.name).map(|(_, cursor)| cursor.identity.token);
         if let Some(token) = of_cursor.or(self.reader(&reader.name).map(|(known, _)| known.token)) {
-            return if token == reader.token { Ok(0) } else { Err(StreamRefusal::Exists) };
+            return if token == reader.token { Ok(0) } else { Err(StreamRejection::Exists) };
         }
         if reader.name.len() > limits::CURSOR_NAME_BYTES_MAX {
-            return Err(StreamRefusal::LongName);
+            return Err(StreamRejection::LongName);
         }
         self.check_leases(&reader.name, reader.leases())?;
 
@@ -126,10 +126,10 @@ impl StreamState {
         if self.readers.open.len() >= limits::READERS_MAX
             || self.readers.bytes + reader.bytes() > limits::READERS_BYTES_MAX
         {
-            return Err(StreamRefusal::Conflict(ConsumerConflict::ConsumersMax));
+            return Err(StreamRejection::Conflict(ConsumerConflict::ConsumersMax));
         }
         if self.room(context) < reader.bytes() + limits::CURSOR_BYTES_SPARE {
-            return Err(StreamRefusal::LogFull);
+            return Err(StreamRejection::LogFull);
         }
 
         let number = self.readers.open.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
@@ -156,7 +156,7 @@ impl StreamState {
         skipped: Ranges,
         context: ApplyContext,
         rows: &mut Vec<Row>,
-    ) -> Result<u64, StreamRefusal> {
+    ) -> Result<u64, StreamRejection> {
         let Reader { name, generation, token, mut rules, .. } = reader.clone();
         // The consumer is counted already.
         if let Some(leases) = &mut rules.leases {
@@ -168,7 +168,7 @@ impl StreamState {
         self.open(Identity { name, generation, token, rules }, start, context, rows)?;
         self.note_unfiltered(context.extent.next);
 
-        let (which, _) = self.cursor(&reader.name).ok_or(StreamRefusal::NoCursor)?;
+        let (which, _) = self.cursor(&reader.name).ok_or(StreamRejection::NoCursor)?;
         if let Some(cursor) = self.cursors.open.get_mut(&which.number).filter(|_| delivered.sequence > 0) {
             cursor.delivered = delivered;
             cursor.owners.touched.insert(Part::Delivered);

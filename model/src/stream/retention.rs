@@ -44,7 +44,7 @@ pub struct StreamLimits {
 pub enum Discard {
     #[default]
     Old,
-    /// The new record is refused, except at the limit of its key.
+    /// The new record is rejected, except at the limit of its key.
     New,
     NewPerKey,
 }
@@ -137,13 +137,13 @@ impl StreamState {
         if discard == Discard::NewPerKey && condition.replaces == Replaces::Nothing && !replaced.is_empty() {
             return Err(UnmetCondition::PerKeyMax);
         }
-        let refuses = discard != Discard::Old && condition.replaces != Replaces::All;
+        let rejects = discard != Discard::Old && condition.replaces != Replaces::All;
         let length = || self.count(extent.start, extent.next).saturating_sub(replaced.len() as u64);
-        if refuses && messages.is_some_and(|max| length() + batch.records > max) {
+        if rejects && messages.is_some_and(|max| length() + batch.records > max) {
             return Err(UnmetCondition::MessagesMax);
         }
         let freed: u64 = replaced.iter().map(|offset| self.index.by_offset[offset].bytes).sum();
-        let staying = if refuses { self.sizes.total.saturating_sub(freed) } else { 0 };
+        let staying = if rejects { self.sizes.total.saturating_sub(freed) } else { 0 };
         if bytes.is_some_and(|max| staying + batch.bytes > max) {
             return Err(UnmetCondition::BytesMax);
         }

@@ -7,9 +7,9 @@ use super::cursor::Around;
 use super::owners::NOBODY;
 use super::{
     Acknowledge, Acknowledgement, Cursor, Extent, Id, LeaseVerdict, LeasedRange, Position, Replacement, ShareRules,
-    StreamRefusal, StreamState, Unsent,
+    StreamRejection, StreamState, Unsent,
 };
-use crate::cursor::ackset::AckSetRefusal;
+use crate::cursor::ackset::AckSetRejection;
 use crate::limits;
 use crate::planted::{self, Bug};
 
@@ -18,8 +18,8 @@ impl Cursor {
         self.identity.rules.share.as_deref()
     }
 
-    fn require_share(&self) -> Result<&ShareRules, StreamRefusal> {
-        self.share().ok_or(StreamRefusal::NoCursor)
+    fn require_share(&self) -> Result<&ShareRules, StreamRejection> {
+        self.share().ok_or(StreamRejection::NoCursor)
     }
 
     /// The messages that apply would settle at `now_ms`, each range with its verdict.
@@ -33,7 +33,7 @@ impl Cursor {
         now_ms: i64,
         stream: &StreamState,
         extent: Extent,
-    ) -> Result<Vec<(LeasedRange, LeaseVerdict)>, StreamRefusal> {
+    ) -> Result<Vec<(LeasedRange, LeaseVerdict)>, StreamRejection> {
         let can_renew = self.require_share()?.can_renew;
         let consumer = self.owners.numbers.get(&acknowledge.consumer).copied();
         let is_held = |range: &LeasedRange| {
@@ -45,10 +45,10 @@ impl Cursor {
         let mut end = 0;
         for Acknowledgement { first, last, verdict } in acknowledge.ranges.iter().copied() {
             if first < end || last < first {
-                return Err(AckSetRefusal::Ranges.into());
+                return Err(AckSetRejection::Ranges.into());
             }
             if last >= extent.next {
-                return Err(StreamRefusal::NotHeld);
+                return Err(StreamRejection::NotHeld);
             }
             end = last + 1;
 
@@ -68,14 +68,18 @@ impl Cursor {
                 LeaseVerdict::Retire => false,
             };
             if !passes {
-                return Err(StreamRefusal::NotHeld);
+                return Err(StreamRejection::NotHeld);
             }
         }
         Ok(verdicts)
     }
 
     /// Returns the number of messages that have got a verdict.
-    pub(super) fn acknowledge(&mut self, acknowledge: &Acknowledge, around: Around<'_>) -> Result<u64, StreamRefusal> {
+    pub(super) fn acknowledge(
+        &mut self,
+        acknowledge: &Acknowledge,
+        around: Around<'_>,
+    ) -> Result<u64, StreamRejection> {
         let now_ms = around.at.leader_ts;
         let verdicts = self.verdicts(acknowledge, now_ms, around.stream, around.extent)?;
         let with_reject = verdicts.iter().filter(|(_, verdict)| *verdict == LeaseVerdict::Reject);
@@ -105,7 +109,7 @@ impl Cursor {
     }
 
     /// Returns the number of the consumer's messages.
-    pub(super) fn dismiss(&mut self, consumer: &str, around: Around<'_>) -> Result<u64, StreamRefusal> {
+    pub(super) fn dismiss(&mut self, consumer: &str, around: Around<'_>) -> Result<u64, StreamRejection> {
         self.require_share()?;
         let number = self.owners.numbers.get(consumer).copied();
         let owned: Vec<_> = self.leased_ranges(0, i64::MAX).filter(|range| Some(range.consumer) == number).collect();
@@ -119,7 +123,7 @@ impl Cursor {
     }
 
     /// A lease that is over is recalled too, since it may have ended while its consumer reached no leader.
-    pub(super) fn recall(&mut self) -> Result<u64, StreamRefusal> {
+    pub(super) fn recall(&mut self) -> Result<u64, StreamRejection> {
         self.require_share()?;
         let owned: Vec<_> = self.leased_ranges(0, i64::MAX).filter(|range| range.consumer != NOBODY).collect();
         Ok(self.release(&owned, planted::is(Bug::RecallCounts)))
@@ -132,13 +136,13 @@ impl Cursor {
     }
 
     /// For the cursor's own group. Dead letters that have yet to leave stay.
-    pub(super) fn replace(&mut self, replacement: Replacement, around: Around<'_>) -> Result<u64, StreamRefusal> {
+    pub(super) fn replace(&mut self, replacement: Replacement, around: Around<'_>) -> Result<u64, StreamRejection> {
         let Replacement { start, rules } = replacement;
         if self.share().is_none() || rules.group_index() != self.rules().group_index() {
-            return Err(StreamRefusal::Exists);
+            return Err(StreamRejection::Exists);
         }
         if start.offset < 0 {
-            return Err(AckSetRefusal::OutOfRange.into());
+            return Err(AckSetRejection::OutOfRange.into());
         }
 
         self.configure(rules, around)?;
@@ -169,7 +173,7 @@ impl Cursor {
         rejected: &[Position],
         released: &[LeasedRange],
         around: Around<'_>,
-    ) -> Result<(), StreamRefusal> {
+    ) -> Result<(), StreamRejection> {
         self.release(released, true);
         back_off(self, released, around.at.leader_ts);
         let spent = released.iter().filter(|range| self.rules().is_spent(range.deliveries));

@@ -70,7 +70,7 @@ impl Log {
         reply
     }
 
-    fn run(&mut self, command: Command) -> Result<Reply, StreamRefusal> {
+    fn run(&mut self, command: Command) -> Result<Reply, StreamRejection> {
         let command = if self.is_ranged { command.into_ranged() } else { command };
         let payload = Payload::command(Tag::StreamBatch, self.now, Bytes::from_static(&[0; 1_000]));
         match self.apply(|machine, at, out| machine.apply_stream(at, &payload, Some(Batch(vec![command])), out)) {
@@ -97,10 +97,10 @@ impl Log {
         assert!(matches!(self.append_with(count, MessageMeta::default()), AppendReply::Ok { .. }));
     }
 
-    fn add(&mut self, wanted: WantedId) -> Result<Id, IdRefusal> {
+    fn add(&mut self, wanted: WantedId) -> Result<Id, IdRejection> {
         match self.append_with(1, MessageMeta { id: Some(wanted), ..MessageMeta::default() }) {
             AppendReply::Identified { position, is_new: true } => Ok(position.id),
-            AppendReply::Err(AppendError::Id(refusal)) => Err(refusal),
+            AppendReply::Err(AppendError::Id(rejection)) => Err(rejection),
             other => panic!("{other:?}"),
         }
     }
@@ -109,14 +109,14 @@ impl Log {
         Position { offset, id: self.machine.stream().id_of(offset, self.times[offset as usize]) }
     }
 
-    fn open(&mut self, name: &str, rules: Rules) -> Result<CursorRef, StreamRefusal> {
+    fn open(&mut self, name: &str, rules: Rules) -> Result<CursorRef, StreamRejection> {
         self.tokens += 1;
         let start = Start { offset: 0, after: Id::ZERO, read: None };
         self.run(Command::Open { name: name.to_owned(), token: self.tokens, start, rules: Named(rules) })?;
         Ok(self.machine.stream().cursor(name).unwrap().0)
     }
 
-    fn change(&mut self, which: CursorRef, change: Change) -> Result<u64, StreamRefusal> {
+    fn change(&mut self, which: CursorRef, change: Change) -> Result<u64, StreamRejection> {
         match self.run(Command::Change(which, change))? {
             Reply::Changed(count) => Ok(count),
             Reply::Claimed(claimed) => Ok(claimed.messages.len() as u64),
@@ -135,12 +135,18 @@ impl Log {
         Change::Take(Take { consumer, token: self.tokens, skipped: Ranges::default(), messages })
     }
 
-    fn take(&mut self, which: CursorRef, consumer: &str, count: usize) -> Result<u64, StreamRefusal> {
+    fn take(&mut self, which: CursorRef, consumer: &str, count: usize) -> Result<u64, StreamRejection> {
         let take = self.planned(which, consumer, count);
         self.change(which, take)
     }
 
-    fn claim(&mut self, which: CursorRef, consumer: &str, offset: i64, min_idle_ms: i64) -> Result<u64, StreamRefusal> {
+    fn claim(
+        &mut self,
+        which: CursorRef,
+        consumer: &str,
+        offset: i64,
+        min_idle_ms: i64,
+    ) -> Result<u64, StreamRejection> {
         self.tokens += 1;
         let terms = Terms { min_idle_ms, ..Terms::default() };
         let claim =
@@ -185,17 +191,17 @@ fn ids_follow_the_time_and_cost_no_rows_until_a_writer_chooses_them() {
     }
     assert_eq!(log.machine.stream().ids.len(), 1);
 
-    assert_eq!(log.add(WantedId::Exactly(id(5, 5))), Err(IdRefusal::NotGreater));
+    assert_eq!(log.add(WantedId::Exactly(id(5, 5))), Err(IdRejection::NotGreater));
     assert_eq!(log.add(WantedId::InMs(9_000)), Ok(id(9_000, 0)));
     assert_eq!(log.add(WantedId::InMs(9_000)), Ok(id(9_000, 1)));
     assert_eq!(log.add(WantedId::Next), Ok(id(9_000, 2)));
     assert_eq!(log.machine.stream().ids.len(), 2);
 
     assert_eq!(log.add(WantedId::Exactly(id(9_000, u64::MAX))), Ok(id(9_000, u64::MAX)));
-    assert_eq!(log.add(WantedId::InMs(9_000)), Err(IdRefusal::NotGreater));
+    assert_eq!(log.add(WantedId::InMs(9_000)), Err(IdRejection::NotGreater));
     assert_eq!(log.add(WantedId::Next), Ok(id(9_001, 0)));
     assert_eq!(log.add(WantedId::Exactly(Id::MAX)), Ok(Id::MAX));
-    assert_eq!(log.add(WantedId::Next), Err(IdRefusal::Exhausted));
+    assert_eq!(log.add(WantedId::Next), Err(IdRejection::Exhausted));
     log.assert_restores();
 }
 
@@ -203,9 +209,9 @@ fn ids_follow_the_time_and_cost_no_rows_until_a_writer_chooses_them() {
 fn another_log_numbers_its_records_and_lets_no_client_delete_them() {
     let mut log = Log::default();
     assert_eq!(log.add(WantedId::Next), Ok(id(0, 1)));
-    assert_eq!(log.add(WantedId::InMs(7)), Err(IdRefusal::NotOwnTopic));
-    assert_eq!(log.run(Command::Trim { before: 1 }), Err(StreamRefusal::NotOwnTopic));
-    assert_eq!(log.run(Command::Remove(vec![log.position(0)])), Err(StreamRefusal::NotOwnTopic));
+    assert_eq!(log.add(WantedId::InMs(7)), Err(IdRejection::NotOwnTopic));
+    assert_eq!(log.run(Command::Trim { before: 1 }), Err(StreamRejection::NotOwnTopic));
+    assert_eq!(log.run(Command::Remove(vec![log.position(0)])), Err(StreamRejection::NotOwnTopic));
 }
 
 #[test]
@@ -233,12 +239,12 @@ fn a_repeated_take_gets_the_same_messages_and_a_late_command_no_successor() {
 
     let Change::Take(Take { messages, .. }) = log.planned(first, "a", 2) else { unreachable!() };
     assert_eq!(log.run(Command::Change(first, Change::Take(Take { messages, ..take }))), taken);
-    assert_eq!(log.open("workers", Rules::default()), Err(StreamRefusal::Exists));
+    assert_eq!(log.open("workers", Rules::default()), Err(StreamRejection::Exists));
 
     log.change(first, Change::Close).unwrap();
     let second = log.open("workers", Rules::default()).unwrap();
     assert_eq!(second.number, first.number);
-    assert_eq!(log.change(first, Change::Close), Err(StreamRefusal::NoCursor));
+    assert_eq!(log.change(first, Change::Close), Err(StreamRejection::NoCursor));
     assert_eq!(log.view(second).unread, 5);
     log.assert_restores();
 }
@@ -315,9 +321,9 @@ fn a_full_cursor_takes_no_more_and_can_be_claimed_and_drained() {
     log.apply(|machine, at, out| machine.apply_decoded(at, &payload, Some(open), out));
     let which = log.open("workers", Rules::default()).unwrap();
 
-    let refusal =
+    let rejection =
         [50_000, 1_000, 1].map(|count| std::iter::repeat_with(|| log.take(which, "a", count)).find_map(Result::err));
-    assert_eq!(refusal, [Some(StreamRefusal::CursorFull); 3]);
+    assert_eq!(rejection, [Some(StreamRejection::CursorFull); 3]);
     assert!(log.view(which).pending > 200_000);
     assert!(log.machine.cursor(0).unwrap().bytes() > limits::NAMED_CURSOR_BYTES_MAX / 2, "the queue shares the budget");
 
@@ -331,11 +337,11 @@ fn a_full_cursor_takes_no_more_and_can_be_claimed_and_drained() {
 fn names_and_the_number_of_cursors_are_bounded() {
     let mut log = Log::stream();
     let long = "n".repeat(limits::CURSOR_NAME_BYTES_MAX + 1);
-    assert_eq!(log.open(&long, Rules::default()), Err(StreamRefusal::LongName));
+    assert_eq!(log.open(&long, Rules::default()), Err(StreamRejection::LongName));
     let all: Vec<_> =
         (0..limits::NAMED_CURSORS_MAX).map(|n| log.open(&n.to_string(), Rules::default()).unwrap()).collect();
-    assert_eq!(log.open("one more", Rules::default()), Err(StreamRefusal::TooManyCursors));
-    assert_eq!(log.take(all[0], &long, 1), Err(StreamRefusal::LongName));
+    assert_eq!(log.open("one more", Rules::default()), Err(StreamRejection::TooManyCursors));
+    assert_eq!(log.take(all[0], &long, 1), Err(StreamRejection::LongName));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Kafka's ACLs, the switch that puts all rules in force, and what the rules refuse.
+//! Kafka's ACLs, the switch that puts all rules in force, and what the rules reject.
 use std::net::IpAddr;
 
 use axum::extract::State;

@@ -27,7 +27,7 @@ impl From<ArchiverError> for Problem {
     fn from(error: ArchiverError) -> Self {
         let detail = error.to_string();
         match error {
-            ArchiverError::Access(refusal) => refusal.into(),
+            ArchiverError::Access(rejection) => rejection.into(),
             ArchiverError::NotSet(why) => why.into(),
             ArchiverError::OutOfRange { .. } => Self::unprocessable(detail),
             ArchiverError::Node { .. } => Self::unavailable(detail),

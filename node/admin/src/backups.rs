@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use super::problem::{InBody, InPath, Problem};
 
 impl From<BackupError> for Problem {
-    fn from(refusal: BackupError) -> Self {
-        let status = match refusal {
-            BackupError::Access(refusal) => refusal.status(),
+    fn from(rejection: BackupError) -> Self {
+        let status = match rejection {
+            BackupError::Access(rejection) => rejection.status(),
             BackupError::Unknown => StatusCode::NOT_FOUND,
             BackupError::TooMany => StatusCode::TOO_MANY_REQUESTS,
             BackupError::Deleted => StatusCode::GONE,
@@ -24,7 +24,7 @@ impl From<BackupError> for Problem {
                 StatusCode::SERVICE_UNAVAILABLE
             }
         };
-        Self::new(status, refusal.to_string())
+        Self::new(status, rejection.to_string())
     }
 }
 

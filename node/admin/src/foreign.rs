@@ -1,4 +1,4 @@
-//! Refuses cross-site requests and DNS rebinding, by `Host`, `Origin` and `Sec-Fetch-Site`. Programs send neither of
+//! Rejects cross-site requests and DNS rebinding, by `Host`, `Origin` and `Sec-Fetch-Site`. Programs send neither of
 //! the last two headers. Authentication is the job of `guard`.
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ use super::problem::Problem;
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// Answers 403 to a request that another site's page may have sent.
-pub async fn refuse(State(handles): State<NodeHandles>, request: Request, next: Next) -> Response {
+pub async fn reject(State(handles): State<NodeHandles>, request: Request, next: Next) -> Response {
     let config = handles.config();
     let is_loopback = config.listeners.admin.bind.ip().to_canonical().is_loopback();
     let names = Names { is_loopback, hosts: &config.admin_hosts };

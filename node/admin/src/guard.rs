@@ -1,5 +1,5 @@
 //! What stands before every route but the probes: finds out who calls, and whether the caller has what it needs.
-//! The caller then goes into the request's extensions. Invariant: nothing of a refused request's body is read.
+//! The caller then goes into the request's extensions. Invariant: nothing of a rejected request's body is read.
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
@@ -61,13 +61,13 @@ pub async fn pass(
     };
     let caller = match admitted {
         Ok(caller) => caller,
-        Err(refusal) => {
+        Err(rejection) => {
             let response = match &given {
-                _ if is_api => management::ApiError::from(refusal).into_response(),
-                Some(Credentials::Token(token)) if refusal == AccessError::WrongLogin => {
+                _ if is_api => management::ApiError::from(rejection).into_response(),
+                Some(Credentials::Token(token)) if rejection == AccessError::WrongLogin => {
                     Box::pin(guard.reject_token(token, is_console)).await
                 }
-                _ => Problem::from(refusal).into_response(),
+                _ => Problem::from(rejection).into_response(),
             };
             return with_challenge(response, challenge);
         }
@@ -98,7 +98,7 @@ impl Guard {
         let access = &self.access;
         let has_token = matches!(given, Some(Credentials::Token(token)) if access.is_token(token.as_bytes()));
         let caller = stranger.as_principal(if has_token { Principal::Owner } else { Principal::Anonymous });
-        access.admits_transport(&caller).map_err(|refusal| access.refuse(&caller, refusal))?;
+        access.admits_transport(&caller).map_err(|rejection| access.reject(&caller, rejection))?;
         if has_token {
             return Ok(caller);
         }
@@ -108,7 +108,7 @@ impl Guard {
         }
         let caller = caller.as_principal(self.identify(&caller, given, is_api).await?);
         if is_api && caller.principal == Principal::Anonymous {
-            return Err(access.refuse(&caller, AccessError::LoginRequired));
+            return Err(access.reject(&caller, AccessError::LoginRequired));
         }
         if let Some(need) = self.need {
             access.require(&caller, need).await?;
@@ -141,7 +141,7 @@ impl Guard {
                 }
                 Ok(access.certified(caller).await.unwrap_or(Principal::Anonymous))
             }
-            Some(Credentials::Token(_)) if needs_login => Err(access.refuse_token(caller).await),
+            Some(Credentials::Token(_)) if needs_login => Err(access.reject_token(caller).await),
             _ => Ok(access.certified(caller).await.unwrap_or(Principal::Anonymous)),
         }
     }

@@ -14,7 +14,7 @@ const OBJECT_BYTES: usize = 640;
 #[error("the JSON body has too many objects and values: split it into several requests")]
 pub struct TooManyValues;
 
-/// Refuses a text whose objects and values, apart from the bytes of their strings, need more than `bytes_max`.
+/// Rejects a text whose objects and values, apart from the bytes of their strings, need more than `bytes_max`.
 pub fn check(text: &[u8], bytes_max: usize) -> Result<(), TooManyValues> {
     let mut bytes = 0;
     let mut is_in_string = false;

@@ -17,7 +17,7 @@ mod overview;
 mod permissions;
 mod policies;
 mod queues;
-mod refusal;
+mod rejection;
 mod request;
 mod users;
 mod vhosts;
@@ -33,7 +33,7 @@ use model::controller::security::Role;
 use node_cluster::access::{AccessKind, RequiredAccess};
 use node_services::handles::NodeHandles;
 
-pub use refusal::ApiError;
+pub use rejection::ApiError;
 
 /// Bytes of a request: the largest message in base64, or 100,000 bindings with indentation.
 const BODY_BYTES_MAX: usize = 32 << 20;
@@ -62,7 +62,7 @@ pub fn routes(
             .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .route_layer(from_fn(listing::shape))
             .route_layer(from_fn_with_state(handles.clone(), request::within_vhost))
-            .route_layer(map_response(refusal::from_rejection));
+            .route_layer(map_response(rejection::from_rejection));
         all = all.merge(guarded(group, need));
     }
     all.method_not_allowed_fallback(absent::method)

@@ -24,7 +24,7 @@ impl From<MigrationError> for Problem {
             MigrationError::Conflict(detail) => Self::conflict(detail),
             MigrationError::Refused(detail) => Self::unprocessable(detail),
             MigrationError::Unavailable(detail) => Self::unavailable(detail),
-            MigrationError::Access(refusal) => refusal.into(),
+            MigrationError::Access(rejection) => rejection.into(),
         }
     }
 }

@@ -181,8 +181,8 @@ impl From<controller::Error> for Problem {
 }
 
 impl From<access::AccessError> for Problem {
-    fn from(refusal: access::AccessError) -> Self {
-        Self::new(refusal.status(), refusal.to_string())
+    fn from(rejection: access::AccessError) -> Self {
+        Self::new(rejection.status(), rejection.to_string())
     }
 }
 
@@ -196,7 +196,7 @@ impl From<NotSecured> for Problem {
     fn from(why: NotSecured) -> Self {
         let detail = why.to_string();
         match why {
-            NotSecured::Access(refusal) => refusal.into(),
+            NotSecured::Access(rejection) => rejection.into(),
             NotSecured::Refused(refused) => refused.into(),
             NotSecured::WouldRefuse(causes) | NotSecured::WouldForbid(causes) => {
                 Self { causes, ..Self::conflict(detail) }

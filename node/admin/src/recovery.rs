@@ -12,7 +12,7 @@ use super::problem::{InBody, Problem};
 impl From<RecoveryError> for Problem {
     fn from(error: RecoveryError) -> Self {
         let status = match &error {
-            RecoveryError::Access(refusal) => refusal.status(),
+            RecoveryError::Access(rejection) => rejection.status(),
             RecoveryError::NoLostNodes | RecoveryError::OwnNode(_) => StatusCode::UNPROCESSABLE_ENTITY,
             RecoveryError::Plan(PlanError::UnknownNode(_)) => StatusCode::NOT_FOUND,
             RecoveryError::Plan(PlanError::StillHeard { .. }) | RecoveryError::UnconfirmedLoss(_) => {

@@ -3,7 +3,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use node_cluster::access::{Access, TokenRefusal};
+use node_cluster::access::{Access, TokenRejection};
 use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -58,14 +58,16 @@ pub async fn check(
             subject: token.subject,
             expires_ms: token.expires_ms,
         })),
-        Err(refusal) => Err(Problem::unprocessable(format!("node {} rejects the token: {refusal}", handles.node_id()))),
+        Err(rejection) => {
+            Err(Problem::unprocessable(format!("node {} rejects the token: {rejection}", handles.node_id())))
+        }
     }
 }
 
 /// What the holder of a token that the admin port has rejected may read.
 pub async fn explain_to_holder(access: &Access, token: &str) -> String {
     match access.tokens().check_token(token.as_bytes(), Some(LABEL.listener)).await {
-        Err(unbound @ TokenRefusal::Unbound { .. }) => {
+        Err(unbound @ TokenRejection::Unbound { .. }) => {
             format!("{unbound}; to give the user access to this port, add --role viewer, operator or admin")
         }
         _ => "the token is invalid or has expired: an administrator can find the reason in the audit log, or with \

@@ -271,7 +271,7 @@ fn text(name: &ShortStr) -> Result<&str> {
     name.to_str().ok_or_else(|| failure!(SyntaxError, "\"{}\" is not UTF-8", name.escape_ascii()))
 }
 
-/// A refusal of the topology, with its code.
+/// A rejection of the topology, with its code.
 fn refused(failure: TopologyFailure) -> Failure {
     let error = match failure {
         TopologyFailure::Unavailable(why) => return failure!(InternalError, "{why}"),

@@ -42,7 +42,7 @@ const DEADLINE_CHECK: Duration = Duration::from_secs(10);
 /// Commands of a channel that wait for those before them; the budget bounds their bytes.
 const COMMANDS: usize = 64;
 
-/// Serves one connection until either side ends it. Without `has_place` it is refused after login.
+/// Serves one connection until either side ends it. Without `has_place` it is rejected after login.
 pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc<Shared>, stop: Stop, has_place: bool) {
     let peer = stream.peer_addr();
     stream.keep_alive();
@@ -99,7 +99,7 @@ async fn open(stream: Stream, shared: &Shared) -> Result<(Stream, Caller), Strin
     let within = access.open_timeout(HANDSHAKE);
     let opened = timeout(within, access.open(stream, LISTENER)).await.unwrap_or_else(|late| Err(late.into()));
     let (stream, caller) = opened.map_err(|error| error.to_string())?;
-    access.admits_transport(&caller).map_err(|refusal| access.refuse(&caller, refusal).to_string())?;
+    access.admits_transport(&caller).map_err(|rejection| access.reject(&caller, rejection).to_string())?;
     Ok((stream, caller))
 }
 
@@ -190,7 +190,7 @@ impl Connection<'_> {
         let session = self.session.clone();
         let access = &session.handles().access;
         let may_stay = || {
-            access.admits(&session.caller).map_err(|refusal| refusal.to_string())?;
+            access.admits(&session.caller).map_err(|rejection| rejection.to_string())?;
             session
                 .authorize(Read, Resource::vhost(&session.vhost))
                 .map(drop)

@@ -60,7 +60,7 @@ pub struct Handshake<'a, R> {
     pub shared: &'a Shared,
     pub caller: &'a Caller,
     pub registered: &'a RegisteredConnection,
-    /// False above the connection limit: the client is refused after login.
+    /// False above the connection limit: the client is rejected after login.
     pub has_place: bool,
 }
 
@@ -115,7 +115,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
             Err(input::Error::Wire(wire::amqp::Error::FrameTooLarge { .. }))
                 if access.tokens().has_issuers(self.caller) =>
             {
-                access.refuse_oversized_login(self.caller).await;
+                access.reject_oversized_login(self.caller).await;
                 Err(failure!(AccessRefused, "Login was refused: the token or the client properties are too large.")
                     .into())
             }
@@ -169,7 +169,7 @@ async fn log_in(shared: &Shared, caller: &Caller, start_ok: &connection::StartOk
     let mechanism = start_ok.mechanism.escape_ascii().to_string();
     match Box::pin(login::log_in(&shared.handles.access, caller, start_ok)).await {
         Ok(principal) => Ok(caller.as_principal(principal)),
-        // Clients retry after this code. They take a refusal, or a silent close at this point, for final.
+        // Clients retry after this code. They take a rejection, or a silent close at this point, for final.
         Err(unsure @ AccessError::Unsure) => Err(failure!(ConnectionForced, "{unsure}").into()),
         Err(_) if is_capable(&start_ok.client_properties, "authentication_failure_close") => {
             let hint = if mechanism == "EXTERNAL" {

@@ -82,9 +82,10 @@ pub async fn serve(handles: AmqpHandles, budget: Budget, listener: Box<dyn Liste
     let shared = Shared { metrics, handles, budget, disks_low, connections, left_over, orphans };
     let shared = Arc::new(shared);
     let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
-    let refusal = |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
+    let rejection =
+        |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
     tokio::select! {
-        () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
+        () = listening.serve_or_reject(stop.clone(), connection, rejection) => {}
         () = watch_disks(&shared.handles, low) => {}
         () = clean_up(&shared.handles, queues) => {}
         () = shared.handles.cluster.connections().close_for_deleted_vhosts() => {}

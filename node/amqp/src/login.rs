@@ -9,7 +9,7 @@ use wire::sasl::Plain;
 
 use super::failure::{Failure, failure};
 
-/// What the client may choose from. EXTERNAL is offered without a certificate too, so that its refusal can say why.
+/// What the client may choose from. EXTERNAL is offered without a certificate too, so that its rejection can say why.
 pub fn mechanisms(access: &Access, caller: &Caller) -> &'static str {
     let takes_certificates = caller.is_encrypted() && access.settings().client_ca.is_some();
     if takes_certificates { "PLAIN AMQPLAIN EXTERNAL" } else { "PLAIN AMQPLAIN" }
@@ -26,7 +26,7 @@ pub async fn log_in(access: &Access, caller: &Caller, start_ok: &StartOk) -> Res
     }
     match read(&start_ok.mechanism, &start_ok.response) {
         Some((name, password)) => access.log_in(caller, &name, &password, PasswordSource::AlsoConfigured).await,
-        None => Err(access.refuse_login(caller).await),
+        None => Err(access.reject_login(caller).await),
     }
 }
 
@@ -39,8 +39,8 @@ pub async fn renew(access: &Access, caller: &Caller, token: &[u8]) -> Result<(),
         return Ok(());
     }
     let login = access.tokens().log_in_by_token(caller, token).await;
-    login.and_then(|principal| access.tokens().renew(caller, &principal)).map_err(|refusal| match refusal {
-        AccessError::Unsure => failure!(ConnectionForced, "{refusal}"),
+    login.and_then(|principal| access.tokens().renew(caller, &principal)).map_err(|rejection| match rejection {
+        AccessError::Unsure => failure!(ConnectionForced, "{rejection}"),
         _ => failure!(AccessRefused, "New secret was refused: the token is invalid or belongs to another user."),
     })
 }

@@ -109,7 +109,7 @@ impl Session {
         self.taken_for_queues.lock().contains(&stream.topic)
     }
 
-    /// Waits during a disk alarm. A publisher without confirms would not notice refusals, so it is blocked, as in
+    /// Waits during a disk alarm. A publisher without confirms would not notice rejections, so it is blocked, as in
     /// RabbitMQ.
     pub async fn disks_have_room(&self) {
         let mut low = self.shared.disks_low.clone();

@@ -49,7 +49,7 @@ pub use suspension::{SuspensionRequest, Suspensions};
 pub enum Membership {
     /// The node is looking for its cluster; the text says what it waits for.
     Seeking(String),
-    /// The cluster refuses the node; the text says why and what to do.
+    /// The cluster rejects the node; the text says why and what to do.
     Refused(String),
     Member,
 }
@@ -89,7 +89,7 @@ pub struct Base {
     pub tasks: Tasks,
 }
 
-/// Conditions under which this node refuses work.
+/// Conditions under which this node rejects work.
 #[derive(Default)]
 pub struct Conditions {
     disk_full: AtomicBool,
@@ -205,12 +205,12 @@ impl Base {
         self.router.is_alive_or_paused(node)
     }
 
-    /// Whether so little space is left that appends are refused.
+    /// Whether so little space is left that appends are rejected.
     pub fn is_disk_full(&self) -> bool {
         self.conditions.disk_full.load(Ordering::Relaxed)
     }
 
-    /// Why a partition led here refuses appends: this disk is full, or no majority of its voters has space. A minority
+    /// Why a partition led here rejects appends: this disk is full, or no majority of its voters has space. A minority
     /// with full disks is treated like a dead one.
     pub fn lacks_space(&self, local: &LocalPartition) -> Option<&'static str> {
         if self.is_disk_full() {
@@ -229,7 +229,7 @@ impl Base {
         self.router.is_gone(node)
     }
 
-    /// Whether the disk is nearly full. Publishers that would not notice a refusal must be blocked from here on.
+    /// Whether the disk is nearly full. Publishers that would not notice a rejection must be blocked from here on.
     pub fn is_disk_low(&self) -> bool {
         self.conditions.disk_low.load(Ordering::Relaxed)
     }

@@ -38,7 +38,7 @@ use units::HostPort;
 pub struct Config {
     /// This node's id, 1 and up, unique in the cluster for ever.
     pub node_id: u32,
-    /// Refuse to start in, found or join a cluster of another id, when set.
+    /// Reject to start in, found or join a cluster of another id, when set.
     pub cluster_id: Option<String>,
     /// The data folder; it belongs to one node id.
     pub data: PathBuf,
@@ -200,7 +200,7 @@ pub struct Limits {
     pub tail_cache_bytes: usize,
     /// Memory for requests in progress, per protocol; half of it is for large requests. A request longer than that half
     /// takes the whole half and exceeds the budget by the rest. At most `append_bytes`, so that producers wait and are
-    /// not refused.
+    /// not rejected.
     pub request_memory_bytes: usize,
     /// The longest request frame (`socket.request.max.bytes`).
     pub request_bytes_max: usize,
@@ -229,7 +229,7 @@ pub struct Storage {
     pub memtable_bytes: usize,
     /// Bytes of the block cache.
     pub block_cache_bytes: usize,
-    /// Refuse appends below this many free bytes on the disk.
+    /// Reject appends below this many free bytes on the disk.
     pub disk_free_bytes_min: u64,
     /// How often retention is checked (`log.retention.check.interval.ms`).
     pub retention_check: Duration,

@@ -35,7 +35,7 @@ pub mod memory;
 pub mod messages;
 mod opening;
 mod proof;
-pub mod refusal;
+pub mod rejection;
 mod round_trips;
 #[cfg(test)]
 mod tests;
@@ -169,8 +169,8 @@ impl Peers {
         links.get(&node).is_some_and(|pair| pair.control.is_up())
     }
 
-    /// The nodes that refused a TCP connection, each with the time of the last refusal.
-    pub fn refusals(&self) -> Vec<(NodeId, Instant)> {
+    /// The nodes that rejected a TCP connection, each with the time of the last rejection.
+    pub fn rejections(&self) -> Vec<(NodeId, Instant)> {
         let links = self.links.lock();
         links.iter().filter_map(|(node, pair)| Some((*node, pair.control.refused_at()?))).collect()
     }
@@ -275,7 +275,7 @@ impl Peers {
     /// Sends one bootstrap request to `address` on a new connection. Also returns that connection's local address.
     ///
     /// # Errors
-    /// The connection fails, the node refuses, or the deadline passes.
+    /// The connection fails, the node rejects, or the deadline passes.
     pub async fn bootstrap(
         &self,
         address: &str,
@@ -341,7 +341,9 @@ impl raft::Transport for Peers {
                 }
                 Err(Failure::Unreachable(reason)) => Err(TransportError::Unreachable { node: to, reason }),
                 Err(Failure::Broken(reason)) => Err(TransportError::Broken { node: to, reason }),
-                Err(Failure::Refused(refusal)) => Err(TransportError::Broken { node: to, reason: refusal.to_string() }),
+                Err(Failure::Refused(rejection)) => {
+                    Err(TransportError::Broken { node: to, reason: rejection.to_string() })
+                }
             }
         })
     }

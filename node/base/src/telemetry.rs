@@ -13,7 +13,7 @@ use tracing_subscriber::prelude::*;
 use crate::config::log_filter;
 use crate::config::units::LogFormat;
 
-/// The log target of refused clients and of administrative changes.
+/// The log target of rejected clients and of administrative changes.
 pub const AUDIT: &str = "flotilla::audit";
 
 /// Starts logging. `level` is a filter such as `info`; the variable RUST_LOG wins. A second call is ignored.

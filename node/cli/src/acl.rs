@@ -1,4 +1,4 @@
-//! `flotilla acl ...`: Kafka's ACLs, the switch that puts ACLs and grants in force, and what they refuse.
+//! `flotilla acl ...`: Kafka's ACLs, the switch that puts ACLs and grants in force, and what they reject.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -173,7 +173,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 }
 
 /// An operator may change a JetStream consumer or a share group, which Redis' clients may not, and should know it.
-/// The verbs that refuse a share group name its kind themselves.
+/// The verbs that reject a share group name its kind themselves.
 async fn note_kind(at: At<'_>, verb: &Verb) {
     let (Verb::Set { which, .. } | Verb::Seek { which, .. } | Verb::Redrive { which, .. } | Verb::Rm { which, .. }) =
         verb

@@ -186,7 +186,7 @@ async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result
     print(format, &serde_json::json!({ "group": group, "result": "altered" }), |_| format!("altered {group}\n"))
 }
 
-/// Refuses a group with members. Returns whether it is a share group.
+/// Rejects a group with members. Returns whether it is a share group.
 async fn require_empty(client: &Client, group: &str) -> anyhow::Result<bool> {
     let of_share_group = client.group_admin().share_members(group).await?;
     let is_share = of_share_group.is_some();

@@ -106,7 +106,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
 async fn take(address: &str, verb: &str, taking: &Taking, format: Format) -> anyhow::Result<ExitCode> {
     let Taking { node, dry_run, force, watch } = taking;
     let mut options = json!({ "dry_run": dry_run });
-    // An older build refuses the field.
+    // An older build rejects the field.
     if *force {
         options["force"] = true.into();
     }

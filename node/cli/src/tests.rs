@@ -1,4 +1,4 @@
-//! The command line as people type it: every example and synonym parses, mistakes are refused.
+//! The command line as people type it: every example and synonym parses, mistakes are rejected.
 
 use clap::Parser;
 

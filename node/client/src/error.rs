@@ -7,7 +7,7 @@ use wire::kafka::ErrorCode;
 /// One failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The connection or its TLS was refused, or the name does not resolve.
+    /// The connection or its TLS was rejected, or the name does not resolve.
     #[error("cannot connect to {address}: {cause}{}", connect_hint(.cause))]
     Connect { address: String, cause: io::Error },
     /// The connection ended before the answer came.
@@ -19,7 +19,7 @@ pub enum Error {
     /// Client and server have no version of the request in common.
     #[error("the server does not support {0}")]
     Unsupported(&'static str),
-    /// The server refused.
+    /// The server rejected.
     #[error("{code}{}", explained(*.code, .message.as_deref()))]
     Code {
         /// Kafka's code.
@@ -56,7 +56,7 @@ fn explained(code: ErrorCode, message: Option<&str>) -> String {
     }
 }
 
-/// Whether a node has answered, and one side has refused the other.
+/// Whether a node has answered, and one side has rejected the other.
 fn is_final(cause: &io::Error) -> bool {
     matches!(cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied)
 }

@@ -81,7 +81,7 @@ impl Credentials {
     /// Connects to any port of a node.
     ///
     /// # Errors
-    /// `InvalidData` if the certificate is refused, or the connection's error.
+    /// `InvalidData` if the certificate is rejected, or the connection's error.
     pub async fn dial(&self, address: &str) -> io::Result<Stream> {
         let plain = TcpNet.connect(address).await?;
         let Some(tls) = &self.tls else { return Ok(plain) };

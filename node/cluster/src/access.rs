@@ -92,7 +92,7 @@ pub use remedy::argument;
 pub(crate) use remedy::{Remedy, remedies};
 pub use rights::heartbeat_rights;
 pub use rights::{GroupName, TransactionalId};
-pub use token::{Jwk, Jwt, TokenRefusal, Tokens, VerifiedToken};
+pub use token::{Jwk, Jwt, TokenRejection, Tokens, VerifiedToken};
 pub use token::{Verifier, keep_tokens};
 pub use verdict::AccessDecision;
 
@@ -276,12 +276,12 @@ impl Access {
         if caller.lacks_tls() && self.switches().tls_required { Err(AccessError::TlsRequired) } else { Ok(()) }
     }
 
-    /// Waits until a change of security or an expired login makes `judge` refuse, and returns that refusal.
+    /// Waits until a change of security or an expired login makes `judge` reject, and returns that rejection.
     pub async fn revoked<E>(&self, judge: impl Fn() -> Result<(), E>) -> E {
         let mut changes = self.0.changes.subscribe();
         loop {
-            if let Err(refusal) = judge() {
-                return refusal;
+            if let Err(rejection) = judge() {
+                return rejection;
             }
             let _the_sender_is_in_self = changes.changed().await;
         }

@@ -46,7 +46,7 @@ struct Registry {
     /// How many AMQP connections have finished their handshake.
     amqp_opened: AtomicU64,
     open: Mutex<BTreeMap<u64, Open>>,
-    refusals: LogLimit,
+    rejections: LogLimit,
 }
 
 struct Open {
@@ -153,7 +153,7 @@ impl RegisteredConnection {
             if let Some(limit) = quotas.vhost_limit(vhost, QuotaKey::MaxConnections)
                 && is_full(limit, &|other| other.vhost == vhost)
             {
-                return Err(self.refuse(
+                return Err(self.reject(
                     user,
                     LimitReached::VhostConnections { vhost: vhost.to_owned(), user: user.to_owned(), limit },
                 ));
@@ -161,7 +161,7 @@ impl RegisteredConnection {
             if let Some(limit) = quotas.user_limit(user, QuotaKey::MaxConnections)
                 && is_full(limit, &|other| other.user == user)
             {
-                return Err(self.refuse(user, LimitReached::UserConnections { user: user.to_owned(), limit }));
+                return Err(self.reject(user, LimitReached::UserConnections { user: user.to_owned(), limit }));
             }
         }
 
@@ -215,15 +215,15 @@ impl RegisteredConnection {
         {
             let of_user = all.values().filter(|open| open.report.connection.user == user);
             if of_user.map(|open| open.channels.count() as u64).sum::<u64>() >= limit {
-                return Err(self.refuse(user, LimitReached::Channels { user: user.to_owned(), limit }));
+                return Err(self.reject(user, LimitReached::Channels { user: user.to_owned(), limit }));
             }
         }
         Ok(all.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default())
     }
 
-    /// Logs a refusal, which Kafka's protocol cannot even tell its client.
-    fn refuse(&self, user: &str, reason: LimitReached) -> LimitReached {
-        if let Some(refused) = self.connections.registry.refusals.count(user) {
+    /// Logs a rejection, which Kafka's protocol cannot even tell its client.
+    fn reject(&self, user: &str, reason: LimitReached) -> LimitReached {
+        if let Some(refused) = self.connections.registry.rejections.count(user) {
             tracing::warn!(refused, %reason, "a client has exceeded its quota");
         }
         reason
@@ -262,7 +262,7 @@ impl Registry {
             last: AtomicU64::default(),
             amqp_opened: AtomicU64::default(),
             open: Mutex::default(),
-            refusals: LogLimit::default(),
+            rejections: LogLimit::default(),
         }
     }
 }

@@ -33,7 +33,7 @@ pub enum TransferError {
     /// The node has no replica that could lead now.
     #[error("node {node} cannot become the leader: {why}")]
     Ineligible { node: NodeId, why: &'static str },
-    /// The leader refused or did not answer.
+    /// The leader rejected or did not answer.
     #[error("leadership transfer failed: {0}")]
     Leader(#[from] PeerCallError),
     #[error("leadership transfer failed: node {0} was elected instead")]

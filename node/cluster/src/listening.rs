@@ -2,7 +2,7 @@
 //! connection task is left.
 //!
 //! # Connections
-//! Each accepted connection enters the node's registry (`cluster::connections`); `refusals` handles connections over
+//! Each accepted connection enters the node's registry (`cluster::connections`); `rejections` handles connections over
 //! the limit. The socket counts its own bytes, so a protocol adds only the user and the client's name. A connection's
 //! bytes and throttled time also count toward its user's metrics (`cluster::tally`). `write_buffer` holds the output
 //! that is waiting to be sent to a client.
@@ -16,7 +16,7 @@
 //! receive small writes and others large ones, a connection with many bytes in flight is read in *turns* of a fixed
 //! size, and pauses after a request that is larger than a turn.
 mod budget;
-mod refusals;
+mod rejections;
 mod write_buffer;
 
 use std::time::Duration;
@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use crate::{Cluster, OutageWatch, RegisteredConnection};
 
 pub use budget::{Budget, ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
-use refusals::Refusals;
+use rejections::Rejections;
 pub use write_buffer::{EncodeTarget, FREE_BYTES, LINGER, WriteBuffer, WriteError, linger};
 
 /// The delay after `accept` fails for lack of files or memory.
@@ -56,19 +56,19 @@ impl ClientListener {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.serve_or_refuse(stop, connection, |_closed_at_once, _| None).await;
+        self.serve_or_reject(stop, connection, |_closed_at_once, _| None).await;
     }
 
-    /// Like [`Self::serve`], but `refusal` tells a client over the connection limit why it is refused.
-    pub async fn serve_or_refuse<F>(
+    /// Like [`Self::serve`], but `rejection` tells a client over the connection limit why it is rejected.
+    pub async fn serve_or_reject<F>(
         mut self,
         stop: Stop,
         connection: impl Fn(Stream, RegisteredConnection) -> F,
-        refusal: impl Fn(Stream, RegisteredConnection) -> Option<F>,
+        rejection: impl Fn(Stream, RegisteredConnection) -> Option<F>,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
-        let refusals = Refusals::new();
+        let rejections = Rejections::new();
         let mut connections = JoinSet::new();
         let open = self.cluster.metrics().connections.get_or_create_owned(&self.label);
         loop {
@@ -78,7 +78,7 @@ impl ClientListener {
                 Some(ended) = connections.join_next() => self.note_end(ended),
                 accepted = self.listener.accept() => match accepted {
                     Ok(mut stream) => {
-                        let Some(delay) = self.accept_delay(&mut stream, &refusals) else { continue };
+                        let Some(delay) = self.accept_delay(&mut stream, &rejections) else { continue };
                         let (registered, closed) = self.cluster.connections().register(self.label, &mut stream);
                         let outage = registered.outage().clone();
                         if self.needs_log && outage.current().is_some() {
@@ -89,11 +89,11 @@ impl ClientListener {
                             let connection = connection(stream, registered);
                             connections.spawn(self.admit(&stop, place, delay, closed, outage, connection));
                         } else {
-                            self.note_refusal(&refusals);
-                            if let Some(place) = refusals.place()
-                                && let Some(refusal) = refusal(stream, registered)
+                            self.note_rejection(&rejections);
+                            if let Some(place) = rejections.place()
+                                && let Some(rejection) = rejection(stream, registered)
                             {
-                                connections.spawn(self.admit(&stop, place, Duration::ZERO, closed, outage, refusal));
+                                connections.spawn(self.admit(&stop, place, Duration::ZERO, closed, outage, rejection));
                             }
                         }
                     }
@@ -117,7 +117,7 @@ impl ClientListener {
 
     /// How long a new connection waits, in its own task, for its address's `connection_creation_rate`. `None` if it is
     /// to be closed at once, before it takes a place.
-    fn accept_delay(&self, stream: &mut Stream, refusals: &Refusals) -> Option<Duration> {
+    fn accept_delay(&self, stream: &mut Stream, rejections: &Rejections) -> Option<Duration> {
         if stream.is_in_process() {
             return Some(Duration::ZERO);
         }
@@ -126,7 +126,7 @@ impl ClientListener {
         if delay.is_none() {
             // franz-go takes an orderly close for a failed login, and drops its records.
             stream.reset_until();
-            if let Some(refused) = refusals.count("too fast") {
+            if let Some(refused) = rejections.count("too fast") {
                 let listener = self.label.listener;
                 tracing::warn!(refused, %address, listener, "a client address exceeded its connection rate quota");
             }
@@ -170,9 +170,9 @@ impl ClientListener {
         }
     }
 
-    fn note_refusal(&self, refusals: &Refusals) {
+    fn note_rejection(&self, rejections: &Rejections) {
         self.cluster.metrics().connections_refused.get_or_create(&self.label).inc();
-        if let Some(refused) = refusals.count("refused") {
+        if let Some(refused) = rejections.count("refused") {
             let connections_max = self.cluster.config().limits.connections_max;
             tracing::warn!(
                 refused,

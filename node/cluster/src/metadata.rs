@@ -21,7 +21,7 @@ use model::tally::Tally;
 use model::{GroupId, NodeId, limits};
 use node_base::forwarding::{LEADER_REPLACED, unless_replaced};
 use node_base::peer::link::Failure;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::requests::{AwaitImage, Request};
 use node_base::{Base, Error};
 use parking_lot::Mutex;
@@ -72,7 +72,7 @@ impl Metadata {
     /// retried if its outcome is lost.
     ///
     /// # Errors
-    /// No leader within the deadline, or the outcome is unknown. A refusal is in the reply.
+    /// No leader within the deadline, or the outcome is unknown. A rejection is in the reply.
     pub fn control(&self, command: Permit<Run, Command>) -> BoxFuture<'_, Result<controller::Reply, Error>> {
         Box::pin(async move {
             let deadline = Instant::now() + DEADLINE;
@@ -81,8 +81,8 @@ impl Metadata {
                 self.make_three_of_two(create);
             }
             // The leader may be of an older build, whose gate cannot decode the command. The level never falls.
-            if let Err(refusal) = self.require(command.level()).await {
-                let outcome = command.refused(&refusal.to_string());
+            if let Err(rejection) = self.require(command.level()).await {
+                let outcome = command.refused(&rejection.to_string());
                 return Ok(controller::Reply { version: self.base.image().version, outcome });
             }
             let encoded = storage::codec::encode(&command);
@@ -114,13 +114,13 @@ impl Metadata {
         if leader == self.base.node_id() {
             return self.propose(encoded).await;
         }
-        if let Some(refusal) = self.too_early(command, &self.base.image(), std::iter::once(leader)) {
-            return Ok(refusal);
+        if let Some(rejection) = self.too_early(command, &self.base.image(), std::iter::once(leader)) {
+            return Ok(rejection);
         }
         match self.base.peers.control(leader, encoded).await {
             Ok(reply) => storage::codec::decode(&reply, REPLY_BYTES_MAX).map_err(|e| Attempt::Unknown(e.to_string())),
             Err(Failure::Refused(RemoteError::NotController) | Failure::Unreachable(_)) => Err(Attempt::Again),
-            Err(Failure::Refused(refusal)) => Err(Attempt::Unknown(refusal.to_string())),
+            Err(Failure::Refused(rejection)) => Err(Attempt::Unknown(rejection.to_string())),
             Err(Failure::Broken(why)) => Err(Attempt::Unknown(why)),
         }
     }
@@ -142,8 +142,8 @@ impl Metadata {
         let command = storage::codec::decode::<Command>(&encoded, limits::ENTRY_BYTES_MAX);
         let command = command.map_err(|error| Attempt::Unknown(error.to_string()))?;
         let image = group.image().unwrap_or_default();
-        if let Some(refusal) = self.too_early(&command, &image, image.nodes.keys().copied()) {
-            return Ok(refusal);
+        if let Some(rejection) = self.too_early(&command, &image, image.nodes.keys().copied()) {
+            return Ok(rejection);
         }
         let command = placement::avoid_failed_nodes(command.on(self.terms(&image)), &image, &self.base.router);
         let growth = match self.admit(&command, encoded.len(), &image, group.status_now().term) {
@@ -172,7 +172,7 @@ impl Metadata {
         }
     }
 
-    /// Admits a command if the image has room for it. Returns the most bytes that it can add, or the refusal.
+    /// Admits a command if the image has room for it. Returns the most bytes that it can add, or the rejection.
     fn admit(&self, command: &Command, bytes: usize, image: &Image, term: u64) -> Result<usize, Outcome> {
         if bytes > limits::COMMAND_BYTES_MAX {
             let most = limits::COMMAND_BYTES_MAX >> 20;

@@ -64,7 +64,7 @@ pub enum NotBegun {
     /// The node is still in use, in these ways.
     #[error("node {0} cannot be removed yet: first run `flotilla node decommission {0} --watch`, then stop the node")]
     InUse(NodeId, Vec<String>),
-    /// The controller's refusal.
+    /// The controller's rejection.
     #[error(transparent)]
     Refused(#[from] controller::Error),
     /// The controller could not be reached in time.
@@ -225,17 +225,17 @@ impl Operations {
         Self { base, metadata, leaders, planner }
     }
 
-    /// Refuses, before an operation starts, the targets that the controller would refuse later.
+    /// Rejects, before an operation starts, the targets that the controller would reject later.
     fn check_targets(&self, to: &[NodeId]) -> Result<(), NotBegun> {
-        let refuse =
+        let reject =
             |message| Err(NotBegun::Refused(controller::Error { code: Code::InvalidReplicaAssignment, message }));
         let image = self.base.image();
         let distinct: BTreeSet<&NodeId> = to.iter().collect();
         if to.is_empty() || distinct.len() < to.len() {
-            return refuse("the list of target nodes must not be empty or contain duplicates".to_owned());
+            return reject("the list of target nodes must not be empty or contain duplicates".to_owned());
         }
         match to.iter().find(|node| !image.nodes.contains_key(node) || !self.base.is_alive(**node)) {
-            Some(node) => refuse(format!("node {node} is not registered or is down")),
+            Some(node) => reject(format!("node {node} is not registered or is down")),
             None => Ok(()),
         }
     }
@@ -326,8 +326,8 @@ impl Operations {
         let changes = starts.values().map(|one| change(image, one, Wanted::On(one.to.clone()))).collect();
         let results = self.alter(changes).await?;
         for (place, result) in starts.keys().zip(results) {
-            if let Err(refusal) = result {
-                progress.note = refusal.message;
+            if let Err(rejection) = result {
+                progress.note = rejection.message;
                 progress.changed.remove(place);
             }
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use model::controller::{Image, Partition, Topic};
 use model::{GroupId, NodeId, PartitionIndex, ReplicaId};
 use node_base::Base;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::router::Led;
 
 use crate::{DirEntry, GroupReport, LogDir, PartitionReport};

@@ -181,7 +181,7 @@ pub enum AutoCreation {
     Pending,
     /// Over the rate of the connection or the node: nothing was queued, and the client asks again.
     Later,
-    /// The controller refused the name recently, or the node is at its limit of replicas.
+    /// The controller rejected the name recently, or the node is at its limit of replicas.
     Refused,
     /// Auto-creation is switched off.
     Disabled,

@@ -32,7 +32,7 @@ pub enum NotSecured {
     Access(#[from] access::AccessError),
     #[error(transparent)]
     Refused(#[from] controller::Error),
-    /// Each entry says who would be refused, or which node cannot tell.
+    /// Each entry says who would be rejected, or which node cannot tell.
     #[error(
         "this change would reject clients that were connected within the last minute: reconfigure them first, or \
          use --force"
@@ -61,7 +61,7 @@ pub enum SecuritySwitch {
 pub enum SwitchChange {
     Off,
     On,
-    /// On, whoever is refused by it.
+    /// On, whoever is rejected by it.
     Forced,
     /// Stays as it is, and fails where `On` would.
     Try,
@@ -131,7 +131,7 @@ impl ClusterSecurity {
     /// Makes one change. Returns the nodes that lag.
     ///
     /// # Errors
-    /// The change is refused, or the controller's answer is lost.
+    /// The change is rejected, or the controller's answer is lost.
     pub async fn secure_one(&self, caller: &Caller, change: SecurityChange) -> Result<Vec<NodeId>, NotSecured> {
         self.secure_all(caller, vec![change]).await
     }
@@ -139,7 +139,7 @@ impl ClusterSecurity {
     /// Makes the changes, each by itself. Returns the nodes that lag.
     ///
     /// # Errors
-    /// The first change that is refused, or the controller's answer is lost.
+    /// The first change that is rejected, or the controller's answer is lost.
     pub async fn secure_all(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Vec<NodeId>, NotSecured> {
         let Secured { results, lagging } = self.secure(caller, changes).await?;
         results.into_iter().collect::<Result<(), _>>()?;
@@ -150,7 +150,7 @@ impl ClusterSecurity {
     /// Returns their names.
     ///
     /// # Errors
-    /// As [`Self::secure`], or a user is refused.
+    /// As [`Self::secure`], or a user is rejected.
     pub async fn adopt_users(&self, caller: &Caller) -> Result<Vec<String>, NotSecured> {
         self.may_secure(caller).await?;
         let mut adopted = Vec::new();
@@ -196,8 +196,8 @@ impl ClusterSecurity {
         self.secure_one(caller, change).await
     }
 
-    /// Checks that the cluster can require TLS or logins. Returns who would be refused.
-    pub(super) async fn would_refuse(
+    /// Checks that the cluster can require TLS or logins. Returns who would be rejected.
+    pub(super) async fn would_reject(
         &self,
         caller: &Caller,
         switch: SecuritySwitch,
@@ -206,13 +206,13 @@ impl ClusterSecurity {
         let image = self.base.image();
         let reports = self.base.call_each(requests::Security {}).await;
         match switch {
-            SecuritySwitch::Tls => refuse_nodes(
+            SecuritySwitch::Tls => reject_nodes(
                 &reports,
                 |node| !node.has_certificate,
                 |nodes| format!("there is no certificate on {nodes}: run `flotilla tls init`, or set tls.certificate"),
             )?,
-            // A lone node without a secret refuses every caller at its peer port instead.
-            SecuritySwitch::Login => refuse_nodes(
+            // A lone node without a secret rejects every caller at its peer port instead.
+            SecuritySwitch::Login => reject_nodes(
                 &reports,
                 |node| !node.is_peer_port_locked && image.nodes.len() > 1,
                 |nodes| format!("the peer port of {nodes} accepts connections without authentication: {SET_A_SECRET}"),
@@ -234,7 +234,7 @@ impl ClusterSecurity {
         Ok(refused)
     }
 
-    /// Throws a switch. `On` fails while clients would be refused.
+    /// Throws a switch. `On` fails while clients would be rejected.
     ///
     /// # Errors
     /// As [`Self::secure_one`]; `WouldRefuse`; or a node has no certificate, or no secret.
@@ -245,7 +245,7 @@ impl ClusterSecurity {
         to: SwitchChange,
     ) -> Result<Vec<NodeId>, NotSecured> {
         if to != SwitchChange::Off {
-            let refused = self.would_refuse(caller, switch).await?;
+            let refused = self.would_reject(caller, switch).await?;
             if to != SwitchChange::Forced && !refused.is_empty() {
                 return Err(NotSecured::WouldRefuse(refused));
             }
@@ -282,7 +282,7 @@ impl ClusterSecurity {
                 ..NodeSecurity::default()
             });
         }
-        refuse_nodes(
+        reject_nodes(
             &reports,
             |node| node.is_peer_port_public && !node.is_peer_port_locked,
             |nodes| {
@@ -306,7 +306,7 @@ fn stores_credential(change: &SecurityChange) -> bool {
 }
 
 /// Fails if a node is `unfit`. `why` gets their names.
-fn refuse_nodes(
+fn reject_nodes(
     reports: &BTreeMap<NodeId, NodeSecurity>,
     unfit: impl Fn(&NodeSecurity) -> bool,
     why: impl Fn(String) -> String,

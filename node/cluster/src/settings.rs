@@ -75,7 +75,7 @@ pub struct SettingChanged {
 /// Why a change of settings, features or topics failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NotSet {
-    /// The controller refuses.
+    /// The controller rejects.
     #[error(transparent)]
     Refused(#[from] controller::Error),
     #[error("the controller did not respond: {0}")]
@@ -137,7 +137,7 @@ impl ClusterSettings {
     /// Changes settings, and returns those whose value differs from before.
     ///
     /// # Errors
-    /// A key or a value is refused, or the controller cannot be reached.
+    /// A key or a value is rejected, or the controller cannot be reached.
     pub async fn change(&self, caller: &Caller, change: SettingsChange) -> Result<Vec<SettingChanged>, NotSet> {
         let resource = change.node.map_or(ConfigResource::Cluster, |node| ConfigResource::Node(NodeId(node)));
         self.change_configs(caller, resource, change.set, change.unset, change.dry_run).await

@@ -1,5 +1,5 @@
 //! Why a page or an action fails: the status and the message for each room's error.
-//! A bad parameter is 400, a missing thing 404, a refusal 409, and a leader that does not answer 503.
+//! A bad parameter is 400, a missing thing 404, a rejection 409, and a leader that does not answer 503.
 
 use std::fmt::Display;
 
@@ -52,8 +52,8 @@ impl IntoResponse for Failure {
 }
 
 impl From<AccessError> for Failure {
-    fn from(refusal: AccessError) -> Self {
-        Self::new(refusal.status(), refusal)
+    fn from(rejection: AccessError) -> Self {
+        Self::new(rejection.status(), rejection)
     }
 }
 

@@ -83,7 +83,7 @@ async fn show(request: &Request) -> failure::Result<Page> {
 }
 
 async fn respond(request: Request) -> Response {
-    // A browser asks for name and password only when it is refused.
+    // A browser asks for name and password only when it is rejected.
     if request.query.contains_key("login") && request.caller.principal.lacks_login() {
         return Failure::from(AccessError::LoginRequired).into_response();
     }

@@ -45,7 +45,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Every request passes here. A caller that lacks the page's role is refused before its body is read.
+    /// Every request passes here. A caller that lacks the page's role is rejected before its body is read.
     pub async fn read(
         handles: NodeHandles,
         schemas: Arc<SchemaFinder>,

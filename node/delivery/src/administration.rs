@@ -14,7 +14,7 @@ use model::controller::Topic;
 use model::controller::security::Resource;
 use model::controller::topology::DEFAULT_VHOST;
 use model::limits::CURSOR_NAME_BYTES_MAX;
-use model::stream::{ConsumerView, NamedCursorView, StreamRefusal};
+use model::stream::{ConsumerView, NamedCursorView, StreamRejection};
 use node_base::PeerCallError;
 use node_base::config::units::Whence;
 use node_base::rpc::cursors::CursorMessage;
@@ -360,7 +360,7 @@ impl NamedCursor {
         let words = error.to_string();
         match error {
             StreamError::Forbidden(forbidden) => forbidden.into(),
-            StreamError::Refused(StreamRefusal::NoCursor) => self.missing(),
+            StreamError::Refused(StreamRejection::NoCursor) => self.missing(),
             StreamError::Deleted => CursorError::Missing(words),
             StreamError::Rules(_) | StreamError::Invalid(_) => CursorError::Invalid(words),
             StreamError::Refused(_)

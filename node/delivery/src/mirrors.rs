@@ -14,7 +14,7 @@ use model::level::Level;
 use model::mirror::{MirrorChange, Placement};
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
-use model::stream::{self, Command, StreamLimits, StreamRefusal};
+use model::stream::{self, Command, StreamLimits, StreamRejection};
 use model::{GroupId, NodeId, Reply};
 use node_base::compression::codec_of;
 use node_base::forwarding::{LEADER_REPLACED, unless_replaced};
@@ -39,7 +39,7 @@ type Result<T> = std::result::Result<T, MirrorError>;
 /// checked that the client is an administrator.
 pub async fn send(base: &Base, partition: PartitionRef, step: MirrorStep) -> Result<MirrorStatus> {
     let image = base.image();
-    image.require(Level::V6).map_err(|refusal| MirrorError::Unsupported(refusal.to_string()))?;
+    image.require(Level::V6).map_err(|rejection| MirrorError::Unsupported(rejection.to_string()))?;
     let topic = image.topic_by_id(partition.topic).filter(|topic| !topic.is_internal());
     let group = topic.and_then(|topic| topic.partition(partition.index)).ok_or(MirrorError::UnknownPartition)?.group;
 
@@ -162,8 +162,8 @@ async fn commit(local: &LocalPartition, payloads: Vec<Payload>) -> Result<()> {
             return Err(MirrorError::Unsupported(format!("the log entry had no effect: {reply:?}")));
         };
         match replies.into_iter().find_map(|reply| reply.err()) {
-            Some(StreamRefusal::Mirror(refusal)) => return Err(refusal.into()),
-            Some(refusal) => return Err(MirrorError::Unsupported(refusal.to_string())),
+            Some(StreamRejection::Mirror(rejection)) => return Err(rejection.into()),
+            Some(rejection) => return Err(MirrorError::Unsupported(rejection.to_string())),
             None => {}
         }
     }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use model::command::{Payload, Tag};
 use model::level::Level;
 use model::named::Named;
-use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, LedgerCommand, Reply, Rules, StreamRefusal};
+use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, LedgerCommand, Reply, Rules, StreamRejection};
 use node_base::config::log_targets;
 use node_base::peer::clock::TimeOfDay;
 use node_base::rpc::streams::CallError;
@@ -243,7 +243,7 @@ impl Proposer {
 
     /// Commits the commands as one Raft entry, and returns one reply per command. Returns `None` on failure, in which
     /// case the entry may or may not be committed.
-    async fn propose(&self, mut commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
+    async fn propose(&self, mut commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRejection>>> {
         if self.log.context.image.borrow().require(Level::V5).is_ok() {
             commands = commands.into_iter().map(Command::into_ranged).collect();
         }

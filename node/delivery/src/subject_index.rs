@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use model::partition::PartitionMachine;
-use model::stream::{StreamRefusal, StreamView};
+use model::stream::{StreamRejection, StreamView};
 use node_base::config::log_targets;
 use node_base::rpc::streams::{CallError, SubjectCount, SubjectCounts};
 
@@ -177,7 +177,7 @@ impl SubjectIndex {
                 *last = offsets.into_iter().fold(*last, i64::max);
             }
             if bytes > SUBJECTS_BYTES_MAX {
-                return Err(StreamRefusal::CursorFull.into());
+                return Err(StreamRejection::CursorFull.into());
             }
             if query.is_literal() && patterns.iter().all(|pattern| lasts.contains_key(pattern)) {
                 break;

@@ -52,7 +52,7 @@ pub enum PublishError {
     /// The stream rejected the entry id or the condition of the append. Only a writer that requests an id, as XADD
     /// does, gets this error.
     #[error(transparent)]
-    Id(model::stream::IdRefusal),
+    Id(model::stream::IdRejection),
     /// The message was not sent to the queue.
     #[error(transparent)]
     DiskQuota(node_base::DiskQuotaReached),

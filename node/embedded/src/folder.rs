@@ -29,7 +29,7 @@ pub async fn open(folder: &Path, text: &str) -> Result<(Host, Dialer)> {
     let (net, pipes) = HostNet::new(listeners.amqp.bind.unwrap_or(PIPES_ONLY), listeners.peer.bind != NOWHERE);
     let engine = Arc::new(TunedRocks::new(settings.resources.engine));
     let platform = Platform { net: Arc::new(net), engine, ..Platform::real() };
-    let plan = Plan { settings, platform, check: refuse_member_without_listeners, wait_closed, cluster_settings: &[] };
+    let plan = Plan { settings, platform, check: reject_member_without_listeners, wait_closed, cluster_settings: &[] };
     let (host, started) = Host::start(plan).await?;
 
     // The node takes a pipe for its owner's, and ignores the name and the password.
@@ -84,7 +84,7 @@ fn is_set(loaded: &Loaded, key: &str) -> bool {
     loaded.source(key) != Source::Default
 }
 
-/// Refuses a listener that is asked for, and that no client could reach.
+/// Rejects a listener that is asked for, and that no client could reach.
 fn check_listeners(loaded: &Loaded) -> Result<()> {
     let Settings { node: config, redis, nats, kafka_extra, .. } = &loaded.settings;
     let extra =
@@ -126,7 +126,7 @@ fn check_membership(loaded: &Loaded) -> Result<()> {
     Err(Error::Invalid(why.to_owned()))
 }
 
-fn refuse_member_without_listeners(handles: &NodeHandles) -> Result<()> {
+fn reject_member_without_listeners(handles: &NodeHandles) -> Result<()> {
     let has_others = || handles.image().nodes.len() > 1 || handles.cluster.health().missing_majority().is_some();
     if handles.config().listeners.peer.bind == NOWHERE && has_others() {
         let why = "the data directory belongs to a cluster of several nodes: use `connect`, or pass the node's \

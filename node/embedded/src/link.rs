@@ -18,7 +18,7 @@ use crate::limits::{CLOSE_TIME, FRAME_BYTES_MAX, SILENT_BEATS_MAX};
 pub const CHANNEL: u16 = 1;
 /// With the last of these, a node sets `requeue` in the nack of a full queue.
 const CAPABILITIES: [&str; 3] = ["authentication_failure_close", "consumer_cancel_notify", "flotilla.nack_full"];
-/// A node refuses with these words at its own limit or a quota's, and takes the client once another has left.
+/// A node rejects with these words at its own limit or a quota's, and takes the client once another has left.
 const NO_PLACE: [&str; 3] = ["no place for another connection", "connection limit (", "number of channels opened"];
 const READ_BYTES: usize = 32 << 10;
 
@@ -119,11 +119,11 @@ impl Link {
             };
             match self.assemble(frame).map_err(Error::lost)? {
                 Some((Method::Connection(connection::Method::Close(close)), _)) => {
-                    return Err(refusal(close.reply_code, &close.reply_text, &self.queue));
+                    return Err(rejection(close.reply_code, &close.reply_text, &self.queue));
                 }
                 Some((Method::Channel(channel::Method::Close(close)), _)) => {
                     self.send(channel::CloseOk {});
-                    return Err(refusal(close.reply_code, &close.reply_text, &self.queue));
+                    return Err(rejection(close.reply_code, &close.reply_text, &self.queue));
                 }
                 Some(whole) => return Ok(whole),
                 None => {}
@@ -213,7 +213,7 @@ impl Link {
 }
 
 /// The error for a node's close. AMQP has few codes, so the text tells a passing cause from a lasting one.
-fn refusal(code: u16, text: &ShortStr, queue: &str) -> Error {
+fn rejection(code: u16, text: &ShortStr, queue: &str) -> Error {
     let text = text.to_string_lossy().into_owned();
     match ReplyCode::from_u16(code) {
         Some(ReplyCode::NotFound) if text.contains("no queue '") => Error::Missing(queue.to_owned()),

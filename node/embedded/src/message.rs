@@ -1,5 +1,5 @@
 //! A message, and its form as AMQP content. Invariant: a message that encodes is one that a node takes, since a
-//! refusal would close the channel and fail the messages beside it.
+//! rejection would close the channel and fail the messages beside it.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};

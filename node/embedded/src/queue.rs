@@ -54,8 +54,8 @@ impl Queue {
     /// # let flotilla = flotilla::Flotilla::connect(broker.amqp()).await?;
     /// let jobs = flotilla.queue("jobs").capacity(1).await?;
     /// jobs.publish("first").await?;
-    /// let refused = jobs.publish_within("second", std::time::Duration::from_millis(20)).await;
-    /// assert_eq!(refused, Err(flotilla::Error::Full));
+    /// let rejected = jobs.publish_within("second", std::time::Duration::from_millis(20)).await;
+    /// assert_eq!(rejected, Err(flotilla::Error::Full));
     /// # Ok(()) }
     /// ```
     ///

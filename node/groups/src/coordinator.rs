@@ -24,7 +24,7 @@ use futures::future::BoxFuture;
 use model::Reply as MachineReply;
 use model::command::{Payload, Tag};
 use model::coordinator::transaction::TransactionCommand;
-use model::coordinator::{Beaten, Code, Command, Commit, CoordinatorMachine, GrowthRefusal, Reply, Who};
+use model::coordinator::{Beaten, Code, Command, Commit, CoordinatorMachine, GrowthRejection, Reply, Who};
 use model::limits::{COMMAND_BYTES_MAX, GROUP_ID_BYTES_MAX};
 use model::named::Named;
 use model::planted::{self, Bug};
@@ -239,8 +239,8 @@ impl Coordinator {
         let JoinRequest { mut join, comes_again } = joining;
         let timeout = Duration::from_millis(u64::try_from(join.member.session_timeout_ms).unwrap_or(0));
         let checked = self.read(|machine| machine.check_ids(&join.who, join.who.member.is_empty()));
-        if let Some(Err(refusal)) = checked {
-            return drop(reply_to.send(Err(refusal.into())));
+        if let Some(Err(rejection)) = checked {
+            return drop(reply_to.send(Err(rejection.into())));
         }
         if self.session(&join.who).is_none() && self.is_full() {
             return drop(reply_to.send(Err(Code::GroupMaxSizeReached.into())));
@@ -312,7 +312,7 @@ impl Coordinator {
                     payloads.push(Payload::command(Tag::Coordinator, leader_ts, body));
                     afters.push((group, after));
                 }
-                Err(refusal) => self.refuse(&group, after, &refusal.into()),
+                Err(rejection) => self.reject(&group, after, &rejection.into()),
             }
         }
         if !payloads.is_empty() {
@@ -321,7 +321,7 @@ impl Coordinator {
     }
 
     /// Encodes a command if the shard has room for it. Also returns the most bytes that it can add to the shard.
-    fn admit(&mut self, command: &Command) -> Result<(Bytes, usize), GrowthRefusal> {
+    fn admit(&mut self, command: &Command) -> Result<(Bytes, usize), GrowthRejection> {
         let tally = &mut self.tally;
         let admitted = self.local.raft().coordinator(|machine| machine.admit(command, tally));
         let growth = admitted.unwrap_or(Ok(0))?;
@@ -330,11 +330,11 @@ impl Coordinator {
             return Ok((body, growth));
         }
         self.tally.landed(growth);
-        Err(GrowthRefusal::Full(Code::GroupMaxSizeReached))
+        Err(GrowthRejection::Full(Code::GroupMaxSizeReached))
     }
 
-    /// Answers a command that the shard has no room for, as if the group had refused it.
-    fn refuse(&mut self, group: &str, after: After, why: &CoordinatorError) {
+    /// Answers a command that the shard has no room for, as if the group had rejected it.
+    fn reject(&mut self, group: &str, after: After, why: &CoordinatorError) {
         match &after {
             After::Beat(who, ..) => self.session(who).into_iter().for_each(|session| session.beats = false),
             After::Refresh => {
@@ -345,7 +345,7 @@ impl Coordinator {
         }
         let joins = matches!(after, After::Join(..));
         after.deny(why);
-        // Drops the volatile state of a group whose first join was refused.
+        // Drops the volatile state of a group whose first join was rejected.
         if joins {
             self.group_changed(group, true, Instant::now());
         }
@@ -379,7 +379,7 @@ impl Coordinator {
                     after.deny(&CoordinatorError::NotCoordinator)
                 }
                 Err(ProposeError::Busy | ProposeError::Closed(_)) => after.deny(&CoordinatorError::Unavailable),
-                Err(ProposeError::Level(refusal)) => after.deny(&CoordinatorError::Level(refusal)),
+                Err(ProposeError::Level(rejection)) => after.deny(&CoordinatorError::Level(rejection)),
             }
         }
         for (group, only_joined) in touched {

@@ -238,7 +238,7 @@ impl Groups {
     /// Runs a command of a group and waits until it is committed.
     ///
     /// # Errors
-    /// See [`CoordinatorError`]. The group's own refusal is not an error: it is in the reply.
+    /// See [`CoordinatorError`]. The group's own rejection is not an error: it is in the reply.
     pub async fn group_command(&self, group: &str, command: Permit<Run, Command>) -> Result<Reply, CoordinatorError> {
         let local = self.coordinated(group)?;
         let handle = local.shard().ok_or(CoordinatorError::NotCoordinator)?;
@@ -264,7 +264,7 @@ impl Groups {
         }
     }
 
-    /// Rebalances a group that is coordinated here. The inner error is the group's own refusal.
+    /// Rebalances a group that is coordinated here. The inner error is the group's own rejection.
     #[doc(hidden)]
     pub async fn rebalance_here(
         &self,

@@ -1,5 +1,5 @@
 //! Resets the offsets of a consumer group, or deletes the group, from any node.
-//! Invariant: the coordinator's machine refuses both while the group has members, however late a member joins.
+//! Invariant: the coordinator's machine rejects both while the group has members, however late a member joins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use model::limits::GROUP_ID_BYTES_MAX;
 use model::{GroupId, PartitionIndex};
 use node_base::PeerCallError;
 use node_base::config::units::{PastEnd, Whence};
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::requests::{DeleteGroup, ResetGroup};
 use node_cluster::access::{self, Caller, Delete, Forbidden, Permit, Read};
 use node_cluster::log::{NoPartition, chosen_partitions};
@@ -84,7 +84,7 @@ fn stop_first(members: &[String]) -> String {
     }
 }
 
-/// Refuses a group with members, each given as "client at host". Their own commits would undo a reset.
+/// Rejects a group with members, each given as "client at host". Their own commits would undo a reset.
 pub fn ensure_no_members(group: &str, members: Vec<String>) -> Result<(), NotChanged> {
     if members.is_empty() { Ok(()) } else { Err(NotChanged::HasMembers { group: group.to_owned(), members }) }
 }
@@ -235,7 +235,7 @@ impl Groups {
     }
 }
 
-/// The error for a change that the coordinator refused although the group's report allowed it.
+/// The error for a change that the coordinator rejected although the group's report allowed it.
 fn not_changed(group: &str, error: PeerCallError) -> NotChanged {
     let group = group.to_owned();
     match error {

@@ -21,7 +21,7 @@ use crate::{CoordinatorError, GroupHeartbeat, Groups};
 pub enum ShareGroupError {
     #[error("share groups are disabled: run `flotilla cluster features set share.version=2`")]
     Off,
-    /// Also the group's own refusal, and a storage level below 5.
+    /// Also the group's own rejection, and a storage level below 5.
     #[error(transparent)]
     Coordinator(#[from] CoordinatorError),
     /// The coordinator does not answer, or is changing. The request may be repeated.
@@ -130,7 +130,7 @@ impl Groups {
         Ok(self.call_node(coordinator, requests::ShareGroup { group: group.to_owned(), change }).await?)
     }
 
-    /// Reads or changes a share group that is coordinated here. The inner error is the group's own refusal.
+    /// Reads or changes a share group that is coordinated here. The inner error is the group's own rejection.
     #[doc(hidden)]
     pub async fn share_group_here(
         &self,

@@ -275,7 +275,7 @@ impl Groups {
     }
 }
 
-/// Parts the machine's refusal, which is an answer, from a failure to get one.
+/// Parts the machine's rejection, which is an answer, from a failure to get one.
 fn verdict<T>(result: Result<T, CoordinatorError>) -> Result<Result<T, TransactionCode>, CoordinatorError> {
     match result {
         Err(CoordinatorError::Transaction(code)) => Ok(Err(code)),

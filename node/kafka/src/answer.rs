@@ -36,7 +36,7 @@ impl Error {
     pub fn is_final(&self) -> bool {
         match self {
             Self::Wire(_) | Self::Refused(_) => true,
-            Self::Access(refusal) => *refusal != AccessError::Unsure,
+            Self::Access(rejection) => *rejection != AccessError::Unsure,
             Self::Io(_) | Self::Slow { .. } | Self::Idle | Self::Limit(_) | Self::Throttled => false,
         }
     }

@@ -1,6 +1,6 @@
 //! One client connection: a read loop and a write loop in one task. Requests run and are answered in order, except that
 //! consecutive produces run together, so that they are replicated at once. Only the first batch of a producer is
-//! awaited (`refusals.rs`).
+//! awaited (`rejections.rs`).
 //! Invariants: memory is taken from the node's budget before it is filled; a deadline closes a stalled connection.
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use wire::sasl::LOGIN_BYTES_MAX;
 
 use super::answer::{Answer, Error};
 use super::login::{self, Login};
-use super::refusals::Refusals;
+use super::rejections::Rejections;
 use super::response::Response;
 use super::table::Request;
 use super::{Client, LISTENER, Shared, throttle};
@@ -79,11 +79,11 @@ type Answered = (Job, Result<Option<Response>, Error>);
 
 impl Pipeline {
     /// Starts the requests that may run, in order.
-    fn begin(&mut self, refusals: &Mutex<Refusals>) {
+    fn begin(&mut self, rejections: &Mutex<Rejections>) {
         let in_front = self.jobs.front().map(|job| job.api);
         while let Some(job) = self.jobs.get_mut(self.begun) {
             let are_produces = (in_front, job.api) == (Some(ApiKey::Produce), ApiKey::Produce);
-            if self.begun > 0 && (!are_produces || refusals.lock().awaits_new_producer) {
+            if self.begun > 0 && (!are_produces || rejections.lock().awaits_new_producer) {
                 break;
             }
             self.begun += 1;
@@ -159,17 +159,17 @@ async fn converse(
     let mut read = Box::pin(read_requests(reader, jobs, shared.clone(), client.clone(), login));
     let mut write = Box::pin(write_responses(writer, queue, shared.clone(), client.clone()));
     let revoked = access.revoked(|| client.served.lock().as_ref().map_or(Ok(()), |caller| access.admits(caller)));
-    // A refusal closes without a reset, so that the client sees it as one.
-    let show_refusal = |error: &Error| {
+    // A rejection closes without a reset, so that the client sees it as one.
+    let show_rejection = |error: &Error| {
         if error.is_final() {
             let _if_not_yet = client.answered.set(());
         }
     };
     tokio::select! {
         biased;
-        refusal = revoked => Err(refusal.into()),
-        written = &mut write => written.inspect_err(show_refusal),
-        no_more = &mut read => drain(client, &mut write, no_more.inspect_err(show_refusal)).await,
+        rejection = revoked => Err(rejection.into()),
+        written = &mut write => written.inspect_err(show_rejection),
+        no_more = &mut read => drain(client, &mut write, no_more.inspect_err(show_rejection)).await,
         closes_at_once = stopped => {
             if closes_at_once {
                 return Ok(());
@@ -326,7 +326,7 @@ async fn write_responses(
 ) -> Result<(), Error> {
     let mut pipeline = Pipeline::default();
     loop {
-        pipeline.begin(&client.refusals);
+        pipeline.begin(&client.rejections);
         let has_room = pipeline.jobs.len() < PIPELINE_DEPTH;
         let is_empty = pipeline.jobs.is_empty();
         tokio::select! {

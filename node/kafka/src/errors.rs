@@ -1,21 +1,21 @@
 //! The broker's errors in Kafka's codes: one mapping for every API.
 //! Never: invents a code that a Kafka broker would not give for the same cause.
 use model::controller::security::Kind;
-use model::machine::{AppendError, TransactionRefusal};
-use model::stream::{IdRefusal, UnmetCondition};
+use model::machine::{AppendError, TransactionRejection};
+use model::stream::{IdRejection, UnmetCondition};
 use node_base::Error;
 use node_cluster::access::Forbidden;
 use node_cluster::log::InvalidBatch;
 use wire::kafka::{BatchError, ErrorCode, Str, batch};
 
-/// The error that a client receives for a refused request or item.
+/// The error that a client receives for a rejected request or item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KafkaError {
     /// Kafka's code.
     pub(super) code: ErrorCode,
     /// The error message, for APIs that have a field for it.
     pub(super) message: Option<String>,
-    /// The indexes of the records that caused a batch to be refused.
+    /// The indexes of the records that caused a batch to be rejected.
     pub(super) records: Vec<i32>,
 }
 
@@ -24,9 +24,9 @@ impl KafkaError {
         Self { code, message: Some(message.into()), records: Vec::new() }
     }
 
-    /// The error code on the wire; 0 without a refusal.
-    pub(super) fn code_of(refusal: Option<&Self>) -> i16 {
-        refusal.map_or(ErrorCode::None, |refusal| refusal.code).code()
+    /// The error code on the wire; 0 without a rejection.
+    pub(super) fn code_of(rejection: Option<&Self>) -> i16 {
+        rejection.map_or(ErrorCode::None, |rejection| rejection.code).code()
     }
 
     /// A message may quote a name that fills a whole string, so it is cut to what a string holds.
@@ -96,7 +96,7 @@ pub(super) enum Verb {
 }
 
 impl Verb {
-    pub(super) fn refusal(self, error: &Error) -> KafkaError {
+    pub(super) fn rejection(self, error: &Error) -> KafkaError {
         KafkaError::new(self.code(error), error.to_string())
     }
 
@@ -129,12 +129,12 @@ fn append_code(error: AppendError) -> ErrorCode {
         AppendError::InvalidRecord => ErrorCode::InvalidRecord,
         AppendError::Transactional => ErrorCode::InvalidTxnState,
         AppendError::OffsetsExhausted => ErrorCode::KafkaStorageError,
-        AppendError::Id(IdRefusal::Unmet(UnmetCondition::Mirrored)) => ErrorCode::NotEnoughReplicas,
+        AppendError::Id(IdRejection::Unmet(UnmetCondition::Mirrored)) => ErrorCode::NotEnoughReplicas,
         AppendError::Id(_) => ErrorCode::InvalidRecord,
-        AppendError::Transaction(refusal) => match refusal {
-            TransactionRefusal::NotOpen | TransactionRefusal::PlainBatch => ErrorCode::InvalidTxnState,
-            TransactionRefusal::Unfinished | TransactionRefusal::TooMany => ErrorCode::NotEnoughReplicas,
-            TransactionRefusal::OwnStream => ErrorCode::InvalidRecord,
+        AppendError::Transaction(rejection) => match rejection {
+            TransactionRejection::NotOpen | TransactionRejection::PlainBatch => ErrorCode::InvalidTxnState,
+            TransactionRejection::Unfinished | TransactionRejection::TooMany => ErrorCode::NotEnoughReplicas,
+            TransactionRejection::OwnStream => ErrorCode::InvalidRecord,
         },
         AppendError::QueueFull | AppendError::EarlyLetter => ErrorCode::NotEnoughReplicas,
     }
@@ -150,8 +150,8 @@ mod tests {
 
     #[test]
     fn a_message_fits_into_a_string() {
-        let refusal = KafkaError::new(ErrorCode::InvalidTopic, "ü".repeat(20_000));
-        assert_eq!(refusal.text().map(|text| text.as_str().len()), Some(32_766));
+        let rejection = KafkaError::new(ErrorCode::InvalidTopic, "ü".repeat(20_000));
+        assert_eq!(rejection.text().map(|text| text.as_str().len()), Some(32_766));
     }
 
     #[test]
@@ -189,8 +189,8 @@ mod tests {
             (InvalidBatch::Untimely { now_ms: 0, records: vec![4] }, ErrorCode::InvalidTimestamp, vec![4]),
             (InvalidBatch::Keyless { records: vec![1, 3] }, ErrorCode::InvalidRecord, vec![1, 3]),
         ] {
-            let refusal = KafkaError::from(invalid);
-            assert_eq!((refusal.code, refusal.records), (code, records));
+            let rejection = KafkaError::from(invalid);
+            assert_eq!((rejection.code, rejection.records), (code, records));
         }
     }
 

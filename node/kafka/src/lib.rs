@@ -35,7 +35,7 @@ mod errors;
 mod login;
 mod polls;
 mod redirects;
-mod refusals;
+mod rejections;
 mod response;
 mod sessions;
 mod share_sessions;
@@ -138,7 +138,7 @@ struct Client {
     answered: Arc<SetOnce<()>>,
     /// Set once no further request is read. Those that were read are still served.
     closed: SetOnce<()>,
-    refusals: parking_lot::Mutex<refusals::Refusals>,
+    rejections: parking_lot::Mutex<rejections::Rejections>,
     redirects: parking_lot::Mutex<redirects::Redirects>,
     polls: polls::MetadataPolls,
     /// Who is being served; `None` until the client has logged in, or a request has passed without a login.
@@ -160,7 +160,7 @@ impl Client {
             throttle: registered.throttle().clone(),
             answered: stream.reset_until(),
             closed: SetOnce::new(),
-            refusals: Default::default(),
+            rejections: Default::default(),
             redirects: Default::default(),
             polls: Default::default(),
             served: Default::default(),

@@ -140,7 +140,7 @@ impl Login {
 
     /// Logs why the caller may not be served, if it may not.
     pub(super) fn admit(&self) -> Result<(), Error> {
-        Ok(self.access().admits(&self.caller).map_err(|refusal| self.access().refuse(&self.caller, refusal))?)
+        Ok(self.access().admits(&self.caller).map_err(|rejection| self.access().reject(&self.caller, rejection))?)
     }
 
     /// Answers a frame that belongs to a login, and lets any other pass if the caller may be served.
@@ -282,7 +282,7 @@ impl Login {
         let mut exchange =
             self.exchange.take().ok_or(Error::Refused("SaslAuthenticate must follow a SaslHandshake"))?;
         let access = self.access().clone();
-        let Some(token) = token else { return Err(access.refuse_oversized_login(&self.caller).await.into()) };
+        let Some(token) = token else { return Err(access.reject_oversized_login(&self.caller).await.into()) };
         let (principal, last) = match (exchange.mechanism, exchange.scram.take()) {
             (Mechanism::OAuthBearer, _) if exchange.is_rejected => return Err(AccessError::WrongLogin.into()),
             (Mechanism::OAuthBearer, _) => {
@@ -299,12 +299,12 @@ impl Login {
                 Ok(Plain { identity, name, password }) if identity.is_empty() || identity == name => {
                     (access.log_in(&self.caller, name, password, PasswordSource::Users).await?, String::new())
                 }
-                _ => return Err(access.refuse_login(&self.caller).await.into()),
+                _ => return Err(access.reject_login(&self.caller).await.into()),
             },
             (Mechanism::Scram(_), Some(scram)) => access.end_scram(&self.caller, scram, token).await?,
             (Mechanism::Scram(algorithm), None) => {
                 let Ok(greeting) = Greeting::read(token) else {
-                    return Err(access.refuse_login(&self.caller).await.into());
+                    return Err(access.reject_login(&self.caller).await.into());
                 };
                 let scram = access.begin_scram(algorithm, greeting);
                 let challenge = scram.challenge().to_owned();
@@ -314,7 +314,7 @@ impl Login {
         };
 
         if self.session.is_some() && principal != self.caller.principal {
-            return Err(access.refuse_login(&self.caller).await.into());
+            return Err(access.reject_login(&self.caller).await.into());
         }
         self.begin_session(exchange.mechanism, principal)?;
         Ok(last.into())

@@ -135,7 +135,7 @@ impl Sessions {
             }
             Mode::Incremental(id) => {
                 let mut cache = self.cache.lock();
-                // If the session ended meanwhile, the response lists every partition, and the next request is refused.
+                // If the session ended meanwhile, the response lists every partition, and the next request is rejected.
                 if let Some(entry) = cache.entries.get_mut(&id) {
                     answers.retain(|(key, answer)| entry.session.record_response(key, answer));
                 }

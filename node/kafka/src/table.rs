@@ -54,7 +54,7 @@ pub(super) fn read(
 ) -> Result<Request, Error> {
     let request = match frame::parse_request(frame.clone()) {
         Ok(request) => request,
-        Err(refused) => return refuse(refused, frame),
+        Err(refused) => return reject(refused, frame),
     };
     let call = Call {
         shared: shared.clone(),
@@ -69,17 +69,17 @@ pub(super) fn read(
 }
 
 /// Versions we do not serve but answer: ApiVersions (KIP-511) and the Produce versions that are only advertised.
-fn refuse(error: wire::Error, frame: Bytes) -> Result<Request, Error> {
+fn reject(error: wire::Error, frame: Bytes) -> Result<Request, Error> {
     let wire::Error::UnsupportedVersion { api, version, correlation_id } = error else { return Err(error.into()) };
-    let refusal = match api {
+    let rejection = match api {
         ApiKey::ApiVersions => api::api_versions::unsupported(correlation_id)?,
-        ApiKey::Produce if (0..=2).contains(&version) => match produce_legacy::refuse(frame)? {
-            Some(refusal) => refusal,
+        ApiKey::Produce if (0..=2).contains(&version) => match produce_legacy::reject(frame)? {
+            Some(rejection) => rejection,
             None => return Err(Error::Refused("Produce versions 0 to 2 are not supported (the request has acks=0)")),
         },
         _ => return Err(error.into()),
     };
-    Ok(Request::Answered(api, refusal))
+    Ok(Request::Answered(api, rejection))
 }
 
 fn answer(api: ApiKey, call: Call, body: Bytes) -> Answer {

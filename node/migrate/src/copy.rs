@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use futures::future::try_join_all;
-use model::mirror::{MirrorChange, MirrorRefusal};
+use model::mirror::{MirrorChange, MirrorRejection};
 use node_delivery::mirrors::{MirrorError, MirrorStatus, MirrorStep};
 use node_services::migrations::{NoteChange, StepResult};
 use tokio::time::{Instant, sleep_until};
@@ -400,7 +400,7 @@ impl<S: Source> Lane<'_, S> {
             }
             Err(
                 error @ (MirrorError::Unsupported(_)
-                | MirrorError::Refused(MirrorRefusal::Misplaced { .. } | MirrorRefusal::Full)),
+                | MirrorError::Refused(MirrorRejection::Misplaced { .. } | MirrorRejection::Full)),
             ) => Fault::Record { offset: track.status.end, reason: error.to_string() },
             Err(error) => anyhow!(error).into(),
         };

@@ -1,5 +1,5 @@
 //! The address of the source, and how to log in there.
-//! Invariant: a URL that may hold a password is refused and never repeated, so an accepted URL can be stored.
+//! Invariant: a URL that may hold a password is rejected and never repeated, so an accepted URL can be stored.
 
 use std::path::PathBuf;
 

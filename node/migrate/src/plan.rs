@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, stream};
-use model::mirror::MirrorRefusal;
+use model::mirror::MirrorRejection;
 use node_delivery::mirrors::MirrorStep;
 use node_services::migrations::{JoiningTopic, MigratedTopic, MigrationAction, PartitionStep};
 use node_tools::output;
@@ -248,7 +248,7 @@ impl<'a, S: Source> Survey<'a, S> {
     async fn add_mirror(&self, log: &Log, existing: Option<&Log>) -> Result<()> {
         let Self { source, ledger, .. } = *self;
         if let Some(ours) = existing {
-            ensure!(self.is_unused(Side::Flotilla, ours).await?, MirrorRefusal::Used);
+            ensure!(self.is_unused(Side::Flotilla, ours).await?, MirrorRejection::Used);
             let problem = different_partitions(log, ours);
             ensure!(ours.partitions <= log.partitions, "{problem}: delete it in Flotilla, and `run` creates it again");
             source.configure(ledger, Side::Flotilla, log).await?;

@@ -113,11 +113,13 @@ impl Sides {
         let known = super::find(context, async |record| Ok(Box::pin(evidence(record)).await?.has_same_stream)).await?;
         let url = &context.source.url;
         if let Some(record) = known.as_ref().filter(|record| record.source.url != *url) {
-            let refusal = format!("the migration from {} cannot continue at {url}", record.source.url);
+            let rejection = format!("the migration from {} cannot continue at {url}", record.source.url);
             let is_whole = record.source.url.contains(',') && record.note(notes::OMITTED).is_none();
-            ensure!(omitted.is_none() || !is_whole, "{refusal}, which is only one primary: name several nodes");
+            ensure!(omitted.is_none() || !is_whole, "{rejection}, which is only one primary: name several nodes");
             if let Some(key) = Box::pin(evidence(record)).await?.other_stream {
-                bail!("{refusal}, where the stream {key} has other or older entries: check the address, or rename it");
+                bail!(
+                    "{rejection}, where the stream {key} has other or older entries: check the address, or rename it"
+                );
             }
         }
         if let Some(record) = &known {

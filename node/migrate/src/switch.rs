@@ -231,7 +231,7 @@ impl<S: Source> Switch<'_, S> {
         }
     }
 
-    /// Refuses what the record alone shows to be unsafe.
+    /// Rejects what the record alone shows to be unsafe.
     fn check(&self) -> Result<()> {
         let record = self.ledger.record();
         let Request { to, set, copies_back, accepts_gaps } = self.request;
@@ -300,7 +300,7 @@ impl<S: Source> Switch<'_, S> {
             changes.extend(self.prepare_cutover(session.plan).await?);
             self.await_quiet(session, &partitions, QUIET_PERIOD).await?
         } else {
-            // Whatever can refuse the rollback comes before the logs become read-only.
+            // Whatever can reject the rollback comes before the logs become read-only.
             let snapshot = self.await_quiet(session, &[], QUIET_PERIOD).await?;
             self.resolve(
                 self.retry(async || positions::prepare(session, Side::Source, &snapshot.groups).await).await?,

@@ -43,7 +43,7 @@ pub struct Client {
     pub flows: Arc<Semaphore>,
     /// Each of its pulls that waits for messages has a receiver.
     pub waiting_pulls: watch::Sender<()>,
-    /// The consumers that the client has pulled from, by stream and name. The leader refuses an outdated one.
+    /// The consumers that the client has pulled from, by stream and name. The leader rejects an outdated one.
     pub consumers: Mutex<BTreeMap<(String, String), Arc<Consumer>>>,
     /// The streams that the client has published to or got from, with the rules that each was read from.
     streams: Mutex<BTreeMap<GroupId, Known>>,

@@ -30,7 +30,7 @@ const RETURN_WITHIN: Duration = Duration::from_secs(3);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPIRED: &str = "User Authentication Expired";
 
-/// Serves one connection until either side ends it. Without `has_place` it is refused.
+/// Serves one connection until either side ends it. Without `has_place` it is rejected.
 pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc<Shared>, stop: Stop, has_place: bool) {
     let peer = stream.peer_addr();
     stream.keep_alive();
@@ -136,7 +136,7 @@ async fn token_expired(client: &Client) {
     access.revoked(|| if access.admits(caller) == Err(AccessError::Expired) { Err(()) } else { Ok(()) }).await;
 }
 
-/// Waits until a change of security refuses the client, and returns the error for it. A switch may be undone, and a
+/// Waits until a change of security rejects the client, and returns the error for it. A switch may be undone, and a
 /// client may have what it takes at its next attempt, so only a revocation gets the error that ends nats.py for good.
 async fn shut_out(client: &Client) -> &'static str {
     const REVOKED: &str = "User Authentication Revoked";

@@ -1,5 +1,5 @@
 //! The configuration of a consumer as JetStream's clients write it, and the rules of the cursor that it stands for.
-//! Invariant: a field that is not honoured is refused by name, unless it has no effect on deliveries.
+//! Invariant: a field that is not honoured is rejected by name, unless it has no effect on deliveries.
 use model::named::is_default;
 use model::stream::{Ephemeral, Leases, NamedCursorView};
 use model::subject;
@@ -298,7 +298,7 @@ impl Config {
         objections.into_iter().find(|(holds, ..)| *holds).map(|(_, code, why)| (code, why))
     }
 
-    /// Refuses a filter, a time or a limit that can have no effect.
+    /// Rejects a filter, a time or a limit that can have no effect.
     pub fn check_effect(&self) -> Result<()> {
         let filters = &self.filter_subjects;
         if filters.len() > FILTERS_MAX {

@@ -1,5 +1,5 @@
 //! Errors with the codes by which JetStream's clients tell them apart.
-use model::stream::{ConsumerConflict, IdRefusal, StreamRefusal, UnmetCondition};
+use model::stream::{ConsumerConflict, IdRejection, StreamRejection, UnmetCondition};
 use node_cluster::access::Forbidden;
 use node_delivery::StreamError;
 use node_queues::TopologyFailure;
@@ -100,11 +100,11 @@ impl From<StreamError> for Failure {
         match error {
             StreamError::Deleted => Self::no_stream(),
             StreamError::Forbidden(forbidden) => forbidden.into(),
-            StreamError::Refused(StreamRefusal::NoCursor) => Self::no_consumer(),
-            StreamError::Refused(StreamRefusal::Exists) => Self::new(400, 10013, "consumer name already in use"),
-            StreamError::Refused(StreamRefusal::TooManyCursors) => Self::new(400, 10026, error),
-            StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(unmet))) => unmet.into(),
-            StreamError::Refused(StreamRefusal::Conflict(conflict)) => conflict.into(),
+            StreamError::Refused(StreamRejection::NoCursor) => Self::no_consumer(),
+            StreamError::Refused(StreamRejection::Exists) => Self::new(400, 10013, "consumer name already in use"),
+            StreamError::Refused(StreamRejection::TooManyCursors) => Self::new(400, 10026, error),
+            StreamError::Refused(StreamRejection::Id(IdRejection::Unmet(unmet))) => unmet.into(),
+            StreamError::Refused(StreamRejection::Conflict(conflict)) => conflict.into(),
             StreamError::Refused(_) | StreamError::Limit(_) => Self::new(503, 10077, error),
             StreamError::Rules(_) => Self::consumer_config(error),
             StreamError::Invalid(_) | StreamError::Kind(_) | StreamError::NotPulled(_) => Self::bad_request(error),

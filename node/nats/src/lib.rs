@@ -96,10 +96,11 @@ pub async fn serve(
     });
 
     let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
-    let refusal = |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
+    let rejection =
+        |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
     tokio::select! {
         biased;
-        () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
+        () = listening.serve_or_reject(stop.clone(), connection, rejection) => {}
         () = info::follow(&shared) => {}
         () = shared.handles.subjects.keep_advising() => {}
     }

@@ -111,7 +111,7 @@ pub async fn log_in(
         Ok(_) if !has_place => Err("Maximum Connections Exceeded".to_owned()),
         Ok(options) => admit(shared, registered, caller, greeting, &options).await.map(|session| (session, options)),
         Err(BadLine::Wire(nats::Error::LongLine)) if access.tokens().has_issuers(&caller) => {
-            access.refuse_oversized_login(&caller).await;
+            access.reject_oversized_login(&caller).await;
             Err(VIOLATION.to_owned())
         }
         Err(bad_line) => Err(bad_line.to_string()),
@@ -156,12 +156,12 @@ async fn admit(
     options: &Options,
 ) -> Result<SubjectSession, String> {
     let access = shared.handles.cluster.access();
-    if let Err(refusal) = access.admits_transport(&caller) {
-        access.refuse(&caller, refusal);
+    if let Err(rejection) = access.admits_transport(&caller) {
+        access.reject(&caller, rejection);
         return Err("Secure Connection - TLS Required".to_owned());
     }
     if !options.jwt.is_empty() {
-        access.refuse_login(&caller).await;
+        access.reject_login(&caller).await;
         return Err(format!("{VIOLATION} - credential files (JWTs) are not supported: use an NKey"));
     }
 
@@ -171,8 +171,8 @@ async fn admit(
         Err(AccessError::Unsure) => return Err(TRY_AGAIN.to_owned()),
         Err(_) => return Err(VIOLATION.to_owned()),
     };
-    if let Err(refusal) = access.admits(&caller) {
-        access.refuse(&caller, refusal);
+    if let Err(rejection) = access.admits(&caller) {
+        access.reject(&caller, rejection);
         return Err(VIOLATION.to_owned());
     }
 

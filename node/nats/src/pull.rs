@@ -86,8 +86,8 @@ impl Request {
         Ok(request)
     }
 
-    /// The status with which the consumer refuses the pull.
-    fn refusal(&self, consumer: &Consumer) -> Option<String> {
+    /// The status with which the consumer rejects the pull.
+    fn rejection(&self, consumer: &Consumer) -> Option<String> {
         if !consumer.config.push.deliver_subject.is_empty() {
             return Some("409 Consumer is push based".to_owned());
         }
@@ -106,7 +106,7 @@ impl Request {
     }
 }
 
-/// The places that a pull holds, on its connection and on its node; `None` if it is refused, and told so.
+/// The places that a pull holds, on its connection and on its node; `None` if it is rejected, and told so.
 pub fn admit<'a>(client: &'a Client, asked: &Asked) -> Option<[SemaphorePermit<'a>; 2]> {
     if !subject::is_name(&asked.consumer) {
         client.no_responders(&asked.inbox, "$JS.API.CONSUMER.MSG.NEXT");
@@ -219,10 +219,10 @@ async fn deliver(
     at: Instant,
     left: &mut Left,
 ) -> std::result::Result<Option<String>, StreamError> {
-    if let Some(refusal) = request.refusal(consumer) {
+    if let Some(rejection) = request.rejection(consumer) {
         // The consumer may have changed, which only a take would tell.
         flow.client.consumers.lock().remove(&(flow.cursor.stream.name().to_owned(), flow.cursor.name.clone()));
-        return Ok(Some(refusal));
+        return Ok(Some(rejection));
     }
     let expires = json::ms(request.expires).map(|ms| Duration::from_millis(ms.unsigned_abs()));
     let until = at + expires.unwrap_or(FOR_EVER).saturating_sub(EARLY);

@@ -75,7 +75,7 @@ impl Keys {
 
     /// Rejects a stream command with `WrongType` if none of its keys names a log and at least one is a string. Only
     /// strings on which the caller has `right` count, so the error does not reveal other strings.
-    pub async fn refuse_strings(&self, caller: &Caller, right: Operation, mut keys: Vec<&str>) -> Result<(), KeyError> {
+    pub async fn reject_strings(&self, caller: &Caller, right: Operation, mut keys: Vec<&str>) -> Result<(), KeyError> {
         if self.queues.streams().strings_log().is_none() || keys.iter().any(|key| self.is_log(key)) {
             return Ok(());
         }

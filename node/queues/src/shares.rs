@@ -44,7 +44,7 @@ use model::config::Support;
 use model::controller::ConfigResource;
 use model::controller::security::{Operation, Resource};
 use model::coordinator::Code;
-use model::stream::{NamedCursorView, StreamRefusal};
+use model::stream::{NamedCursorView, StreamRejection};
 use node_base::log_limit::LogLimit;
 use node_base::{Base, Error, PartitionRef};
 use node_cluster::Cluster;
@@ -194,7 +194,7 @@ impl Shares {
     /// The cursor of this name as its confirmed leader has it, whichever protocol has opened it.
     async fn view(&self, cursor: &NamedCursor) -> Result<Option<NamedCursorView>, ShareError> {
         match self.delivery().consumers().describe_cursor(&Permit::node(cursor.clone())).await {
-            Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(None),
+            Err(StreamError::Refused(StreamRejection::NoCursor)) => Ok(None),
             view => Ok(Some(view?)),
         }
     }

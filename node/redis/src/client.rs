@@ -144,8 +144,8 @@ impl Client {
     /// Checks that the client may be served.
     pub fn admit(&self) -> Result<()> {
         let Login { caller, visit } = &mut *self.login.lock();
-        if let Err(refusal) = self.access().admits(caller) {
-            self.access().refuse(caller, refusal);
+        if let Err(rejection) = self.access().admits(caller) {
+            self.access().reject(caller, rejection);
             return Err(Failure::Refused("NOAUTH Authentication required.".to_owned()));
         }
         if visit.is_none() {

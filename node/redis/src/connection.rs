@@ -21,7 +21,7 @@ use super::{LISTENER, Shared};
 /// Requests that are read and not begun; the budget bounds their bytes.
 const READ_AHEAD: usize = 256;
 
-/// Serves one connection until either side ends it. Without `has_place` it is refused.
+/// Serves one connection until either side ends it. Without `has_place` it is rejected.
 pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc<Shared>, stop: Stop, has_place: bool) {
     let peer = stream.peer_addr();
     if let End::Failed(why) = Box::pin(open(stream, registered, &shared, &stop, has_place)).await {
@@ -56,10 +56,10 @@ async fn open(
     };
 
     if !has_place {
-        return refuse(stream, NO_PLACE.to_owned()).await;
+        return reject(stream, NO_PLACE.to_owned()).await;
     }
-    if let Err(refusal) = access.admits_transport(&caller) {
-        return refuse(stream, access.refuse(&caller, refusal).to_string()).await;
+    if let Err(rejection) = access.admits_transport(&caller) {
+        return reject(stream, access.reject(&caller, rejection).to_string()).await;
     }
     if let Some(user) = access.certified(&caller).await {
         caller = caller.as_principal(user);
@@ -68,13 +68,13 @@ async fn open(
     let client = Client::new(shared.clone(), registered, caller, via);
     tokio::select! {
         biased;
-        refusal = access.revoked(|| client.may_stay()) => End::Failed(refusal.to_string()),
-        refusal = access.revoked(|| client.channels.check_rights()) => End::Failed(refusal.to_string()),
+        rejection = access.revoked(|| client.may_stay()) => End::Failed(rejection.to_string()),
+        rejection = access.revoked(|| client.channels.check_rights()) => End::Failed(rejection.to_string()),
         end = Box::pin(converse(stream, &client, stop)) => end,
     }
 }
 
-async fn refuse(mut stream: Stream, why: String) -> End {
+async fn reject(mut stream: Stream, why: String) -> End {
     let told = async {
         stream.write_all(format!("-ERR {why}\r\n").as_bytes()).await?;
         stream.shutdown().await

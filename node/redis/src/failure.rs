@@ -1,5 +1,5 @@
 //! Why a command has no result, and the rooms' errors in the words that Redis clients look for.
-use model::stream::{IdRefusal, StreamRefusal};
+use model::stream::{IdRejection, StreamRejection};
 use node_cluster::access::Forbidden;
 use node_delivery::{StreamError, Unavailability};
 use node_queues::subjects::ChannelError;
@@ -76,18 +76,18 @@ impl From<StreamError> for Failure {
     fn from(error: StreamError) -> Self {
         match error {
             StreamError::Deleted => Self::NoKey,
-            StreamError::Refused(StreamRefusal::NoCursor) => Self::NoGroup,
-            StreamError::Refused(StreamRefusal::Exists) => {
+            StreamError::Refused(StreamRejection::NoCursor) => Self::NoGroup,
+            StreamError::Refused(StreamRejection::Exists) => {
                 Self::Refused("BUSYGROUP Consumer Group name already exists".to_owned())
             }
-            StreamError::Refused(StreamRefusal::Id(IdRefusal::NotGreater)) => {
+            StreamError::Refused(StreamRejection::Id(IdRejection::NotGreater)) => {
                 Self::err("The ID specified in XADD is equal or smaller than the target stream top item")
             }
-            StreamError::Refused(StreamRefusal::CursorFull) => Self::denied(
+            StreamError::Refused(StreamRejection::CursorFull) => Self::denied(
                 "the consumer group has reached its limit of pending entries and consumers: \
                  acknowledge entries with XACK first",
             ),
-            StreamError::Refused(StreamRefusal::LogFull) => Self::denied(
+            StreamError::Refused(StreamRejection::LogFull) => Self::denied(
                 "the stream has reached its limit of pending entries across all consumer groups: \
                  acknowledge entries with XACK first",
             ),

@@ -91,8 +91,9 @@ pub async fn serve(
         large_replies: Arc::new(Semaphore::new(output::LARGE_REPLIES_MAX)),
     });
     let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
-    let refusal = |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
-    listening.serve_or_refuse(stop.clone(), connection, refusal).await;
+    let rejection =
+        |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
+    listening.serve_or_reject(stop.clone(), connection, rejection).await;
 }
 
 /// What all connections of a node share.

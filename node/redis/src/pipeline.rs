@@ -120,7 +120,7 @@ impl Job {
                 Verb::XLen | Verb::XInfoGroups | Verb::XInfoConsumers | Verb::XPending => Operation::Describe,
                 _ => Operation::Read,
             };
-            Box::pin(client.keys().refuse_strings(&client.caller(), right, Words(keys).names()?)).await?;
+            Box::pin(client.keys().reject_strings(&client.caller(), right, Words(keys).names()?)).await?;
         }
         Ok(())
     }
@@ -188,9 +188,9 @@ impl<'a> Pipeline<'a> {
             Ended::Protocol(wire::resp::Error::LongWord(_))
                 if self.client.is_stranger() && self.client.access().tokens().has_issuers(&self.client.caller()) =>
             {
-                let refusal = self.client.access().refuse_oversized_login(&self.client.caller()).await;
+                let rejection = self.client.access().reject_oversized_login(&self.client.caller()).await;
                 self.client.put(Reply::Error(WRONG_LOGIN.to_owned())).await;
-                Err(End::Failed(refusal.to_string()))
+                Err(End::Failed(rejection.to_string()))
             }
             Ended::Protocol(error) => {
                 self.client.put(Reply::Error(format!("ERR Protocol error: {error}"))).await;
@@ -334,7 +334,7 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Sends an XADD on its way, unless it must run alone: to create its key, to follow XADDs that went to an earlier
-    /// stream of that key, or to be refused.
+    /// stream of that key, or to be rejected.
     fn append(&mut self, job: &Job) -> Option<BoxFuture<'a, Result<Reply>>> {
         let add = (job.command.verb == Verb::XAdd).then(|| append::Add::parse(job.arguments()))?.ok()?;
         let stream = self.client.stream(Write, add.key).ok()?;

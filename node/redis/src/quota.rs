@@ -8,7 +8,7 @@ use wire::resp::{Request, Verb};
 use super::client::Client;
 use super::commands::strings;
 
-/// The most bytes of one transaction that do not wait, since its MULTI may have been refused.
+/// The most bytes of one transaction that do not wait, since its MULTI may have been rejected.
 const SPARED_BYTES_MAX: usize = 16 << 20;
 
 /// Whether the request counts against `producer_byte_rate`.
@@ -58,7 +58,7 @@ pub struct Writes {
 impl Writes {
     /// Whether the next write must wait.
     pub fn must_wait(&self, client: &Client) -> bool {
-        // Before its first command a client has no user. If it is refused, its command says so.
+        // Before its first command a client has no user. If it is rejected, its command says so.
         let is_served = client.admit().is_ok();
         let is_spared = self.in_transaction.is_some_and(|bytes| (1..=SPARED_BYTES_MAX).contains(&bytes));
         is_served && !is_spared && !client.throttle().debt(Rate::Produce).is_zero()

@@ -25,7 +25,7 @@ pub struct Calls {
     pub all: u64,
     pub took: Duration,
     pub failed: u64,
-    /// Refused before they ran, and not among `all`.
+    /// Rejected before they ran, and not among `all`.
     pub rejected: u64,
 }
 

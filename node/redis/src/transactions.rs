@@ -32,7 +32,7 @@ pub struct Queued {
 #[derive(Default)]
 pub struct Transaction {
     pub commands: Vec<Queued>,
-    /// A command was refused, so none will run.
+    /// A command was rejected, so none will run.
     pub is_spoiled: bool,
     bytes: usize,
     budget: Vec<(OwnedSemaphorePermit, MemoryPermit)>,

@@ -13,7 +13,7 @@ impl<'a> Words<'a> {
         self.0.is_empty()
     }
 
-    /// Refuses arguments that are left over.
+    /// Rejects arguments that are left over.
     pub fn end(self) -> Result<()> {
         if self.is_empty() { Ok(()) } else { Err(Failure::syntax()) }
     }

@@ -23,7 +23,7 @@ pub fn check_response(head: &Parts, body: &[u8]) -> Result<(), Failure> {
         }
     } else if start.starts_with(b"<?xml") || start.starts_with(b"<Error") {
         let text = String::from_utf8_lossy(body);
-        let failure = Failure::refusal(head.status.as_u16(), &text);
+        let failure = Failure::rejection(head.status.as_u16(), &text);
         if failure.is_disturbed() || (head.status.is_success() && text.contains("</Error>")) {
             return Err(failure);
         }

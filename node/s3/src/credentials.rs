@@ -144,14 +144,14 @@ mod tests {
             ),
             ("[a]\naws_access_key_id = id\n[b]\naws_secret_access_key = swordfish", "several profiles"),
         ] {
-            let refusal = parse(text).unwrap_err();
-            assert!(refusal.contains(words) && !refusal.contains("sword"), "{refusal}");
+            let rejection = parse(text).unwrap_err();
+            assert!(rejection.contains(words) && !rejection.contains("sword"), "{rejection}");
         }
     }
 
     #[test]
     fn without_credentials_nothing_is_built_and_no_variable_is_read() {
-        let refusal = login(&ArchiveConfig::default(), |name| panic!("{name} is read")).unwrap_err().to_string();
-        assert!(refusal.contains("archive.credentials_file") && refusal.contains("archive.role"), "{refusal}");
+        let rejection = login(&ArchiveConfig::default(), |name| panic!("{name} is read")).unwrap_err().to_string();
+        assert!(rejection.contains("archive.credentials_file") && rejection.contains("archive.role"), "{rejection}");
     }
 }

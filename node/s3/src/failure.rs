@@ -53,13 +53,13 @@ impl Failure {
         if let Some(failure) = find::<Self>(error) {
             return failure.clone();
         }
-        match find::<RetryError>(error).and_then(|refusal| Some((refusal.status()?, refusal.body()?))) {
-            Some((status, body)) => Self::refusal(status.as_u16(), body),
+        match find::<RetryError>(error).and_then(|rejection| Some((rejection.status()?, rejection.body()?))) {
+            Some((status, body)) => Self::rejection(status.as_u16(), body),
             None => Self::temporary("no valid response from the server"),
         }
     }
 
-    pub fn refusal(status: u16, body: &str) -> Self {
+    pub fn rejection(status: u16, body: &str) -> Self {
         let code = element(body, "Code").filter(|code| is_word(code));
         // Garage has no codes of its own for a wrong clock and a full bucket.
         let is_skewed = code == Some("RequestTimeTooSkewed") || body.contains("Date is too old");

@@ -106,7 +106,7 @@ fn answer(head: &str, body: &str) -> String {
 }
 
 /// Like Amazon's, it repeats the session token.
-fn refusal(status: u16, code: &str, message: &str) -> String {
+fn rejection(status: u16, code: &str, message: &str) -> String {
     let body =
         format!("<Error><Code>{code}</Code><Message>{message} swordtail</Message><Region>north</Region></Error>");
     answer(&format!("{status} No"), &body)
@@ -156,19 +156,19 @@ async fn four_plain_requests_share_one_connection() {
 
 #[tokio::test]
 async fn only_the_stores_own_word_makes_an_object_missing_or_short() {
-    let missing = refusal(404, "NoSuchKey", "");
-    let store = Mock::answering(&[missing.clone(), missing, refusal(416, "InvalidRange", "")]).store();
+    let missing = rejection(404, "NoSuchKey", "");
+    let store = Mock::answering(&[missing.clone(), missing, rejection(416, "InvalidRange", "")]).store();
     assert!(matches!(store.get("a", 0..1).await, Err(ObjectError::Missing(name)) if name == "a"));
     store.delete("a").await.unwrap();
     assert_eq!(store.get("a", 9..10).await.unwrap(), "");
 
-    let store = Mock::answering(&[answer("404 No", "<html>"), refusal(404, "NoSuchBucket", "")]).store();
+    let store = Mock::answering(&[answer("404 No", "<html>"), rejection(404, "NoSuchBucket", "")]).store();
     assert!(failure(&store).await.contains("404 without an S3 error code; check archive.endpoint"));
     assert!(store.delete("a").await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_names_its_code_and_what_to_mend() {
+async fn a_rejection_names_its_code_and_what_to_mend() {
     for (status, code, message, advice) in [
         (403, "SignatureDoesNotMatch", "", "archive.credentials_file"),
         (400, "ExpiredToken", "", "archive.credentials_file"),
@@ -180,7 +180,7 @@ async fn a_refusal_names_its_code_and_what_to_mend() {
         (507, "XMinioStorageFull", "", "free up space"),
         (503, "SlowDown", "", "overloaded"),
     ] {
-        let words = failure(&Mock::answering(&vec![refusal(status, code, message); 5]).store()).await;
+        let words = failure(&Mock::answering(&vec![rejection(status, code, message); 5]).store()).await;
         assert!(
             words.starts_with(&format!("cannot read s3://ships/prod/a: the server returned HTTP {status} {code}")),
             "{words}"
@@ -192,7 +192,7 @@ async fn a_refusal_names_its_code_and_what_to_mend() {
 #[tokio::test(start_paused = true)]
 async fn a_busy_or_silent_store_is_asked_again_but_not_for_ever() {
     let cut = "HTTP/1.1 200 OK\r\ncontent-length: 99999999999\r\n\r\nabc".to_owned();
-    let mock = Mock::answering(&[refusal(503, "SlowDown", ""), SILENCE.to_owned(), cut, answer("200 OK", "")]);
+    let mock = Mock::answering(&[rejection(503, "SlowDown", ""), SILENCE.to_owned(), cut, answer("200 OK", "")]);
     mock.store().put("a", vec![0; 100_000].into()).await.unwrap();
     assert_eq!(mock.requests.lock().len(), 4);
 
@@ -215,15 +215,15 @@ async fn an_upload_times_out_only_when_it_stops_making_progress() {
 #[tokio::test(start_paused = true)]
 async fn temporary_failures_are_told_from_permanent_ones() {
     for (response, is_temporary) in [
-        (refusal(503, "SlowDown", ""), true),
-        (refusal(400, "RequestTimeout", ""), true),
-        (refusal(409, "OperationAborted", ""), true),
-        (refusal(400, "ExpiredToken", ""), true),
-        (refusal(200, "InternalError", ""), true),
+        (rejection(503, "SlowDown", ""), true),
+        (rejection(400, "RequestTimeout", ""), true),
+        (rejection(409, "OperationAborted", ""), true),
+        (rejection(400, "ExpiredToken", ""), true),
+        (rejection(200, "InternalError", ""), true),
         (answer("206 Partial\r\ncontent-range: bytes 0-2/3", "ab"), true),
-        (refusal(403, "InvalidAccessKeyId", ""), false),
-        (refusal(404, "NoSuchBucket", ""), false),
-        (refusal(507, "XMinioStorageFull", ""), false),
+        (rejection(403, "InvalidAccessKeyId", ""), false),
+        (rejection(404, "NoSuchBucket", ""), false),
+        (rejection(507, "XMinioStorageFull", ""), false),
     ] {
         let error = Mock::answering(&vec![response; 5]).store().get("a", 0..999).await.unwrap_err();
         assert_eq!(matches!(error, ObjectError::Unavailable(_)), is_temporary, "{error}");
@@ -245,7 +245,7 @@ async fn a_broken_page_is_requested_again_and_an_endless_listing_fails() {
 async fn uploads_have_a_checksum_header_if_the_bucket_may_need_it() {
     let plain = answer("200 OK", "");
     let versioned = answer("200 OK\r\nx-amz-version-id: 1", "");
-    let (unsupported, required) = (refusal(501, "NotImplemented", ""), refusal(400, "InvalidRequest", ""));
+    let (unsupported, required) = (rejection(501, "NotImplemented", ""), rejection(400, "InvalidRequest", ""));
     for (responses, expected) in [
         ([&versioned, &unsupported, &versioned, &versioned], [true, true, false, false]),
         ([&plain, &required, &versioned, &versioned], [true, false, true, true]),
@@ -332,7 +332,7 @@ async fn a_refused_role_is_named_without_its_token() {
         ("AWS_ROLE_ARN", "writer".to_owned()),
         ("AWS_ENDPOINT_URL_STS", format!("http://{ROLES}")),
     ];
-    let mock = Mock::answering(&[refusal(400, "InvalidIdentityToken", "swordfish")]);
+    let mock = Mock::answering(&[rejection(400, "InvalidIdentityToken", "swordfish")]);
     let words = failure(&mock.store_with(ArchiveConfig { role: true, ..ArchiveConfig::default() }, &variables)).await;
     assert!(words.starts_with("archive.role") && words.contains("400 InvalidIdentityToken"), "{words}");
     assert!(mock.request(0).contains("webidentitytoken=swordfish"));
@@ -375,7 +375,7 @@ fn a_setting_that_would_lead_elsewhere_is_refused() {
             credentials_file: Some(credentials.path().to_owned()),
             ..ArchiveConfig::default()
         };
-        let refusal = crate::open(&config).err().unwrap().to_string();
-        assert!(refusal.contains(words) && !refusal.contains("swordfish"), "{refusal}");
+        let rejection = crate::open(&config).err().unwrap().to_string();
+        assert!(rejection.contains(words) && !rejection.contains("swordfish"), "{rejection}");
     }
 }

@@ -10,7 +10,7 @@ use node_base::peer::clock::ClockReport;
 use node_base::peer::hello::{Hello, Testimony};
 use node_base::peer::listener::Services;
 use node_base::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::router::{PeerState, Router};
 use node_base::rpc::cursors::ActiveConsumer;
 use node_base::rpc::peer_requests::{PeerRequest, PeerResponse};

@@ -22,7 +22,7 @@ use model::controller::migrations::{MigrationChange, MigrationCommand};
 use model::controller::security::Role;
 use model::controller::{self, Code, Command, Image};
 use model::level::Level;
-use model::mirror::{MirrorChange, MirrorPhase, MirrorRefusal};
+use model::mirror::{MirrorChange, MirrorPhase, MirrorRejection};
 use model::named::Named;
 
 pub use actions::change;
@@ -123,7 +123,7 @@ pub async fn steps(
     steps: Vec<PartitionStep>,
 ) -> Result<Vec<StepResult>, MigrationError> {
     admit(cluster, caller).await?;
-    // The copy needs the controller only to confirm a refusal, because the partitions reject outdated epochs.
+    // The copy needs the controller only to confirm a rejection, because the partitions reject outdated epochs.
     let migration = match find(&cluster.image(), name) {
         Ok(known) if steps.iter().all(|step| check_step(&known, step).is_ok()) => known,
         _ => find(&*current_image(cluster).await?, name)?,
@@ -159,7 +159,7 @@ async fn send_step(cluster: &Cluster, migration: &Migration, mut request: Partit
     let partition = PartitionRef { topic: topic.id, index: model::PartitionIndex(request.partition) };
     match mirrors::send(cluster, partition, request.step).await {
         // A decision also raises a partition's epoch. The next attempt shows whether the run itself is outdated.
-        Err(MirrorError::Refused(MirrorRefusal::Fenced { .. })) => {
+        Err(MirrorError::Refused(MirrorRejection::Fenced { .. })) => {
             Err(MirrorError::Unavailable("the migration has just changed".to_owned()))
         }
         result => result,
@@ -167,7 +167,7 @@ async fn send_step(cluster: &Cluster, migration: &Migration, mut request: Partit
 }
 
 fn check_step<'a>(migration: &'a Migration, request: &PartitionStep) -> Result<&'a MigratedTopic, MirrorError> {
-    let topic = migration.topics.get(&request.topic).ok_or(MirrorRefusal::NotMirror)?;
+    let topic = migration.topics.get(&request.topic).ok_or(MirrorRejection::NotMirror)?;
     let (epoch, changes_records) = match &request.step {
         MirrorStep::Status => return Ok(topic),
         MirrorStep::Append { epoch, .. }
@@ -181,10 +181,10 @@ fn check_step<'a>(migration: &'a Migration, request: &PartitionStep) -> Result<&
     };
 
     if epoch != migration.epoch {
-        return Err(MirrorRefusal::Fenced { epoch: migration.epoch }.into());
+        return Err(MirrorRejection::Fenced { epoch: migration.epoch }.into());
     }
     match topic.side.phase() {
-        phase if changes_records && phase != MirrorPhase::Copying => Err(MirrorRefusal::WrongPhase(phase).into()),
+        phase if changes_records && phase != MirrorPhase::Copying => Err(MirrorRejection::WrongPhase(phase).into()),
         _ => Ok(topic),
     }
 }

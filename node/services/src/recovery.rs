@@ -28,7 +28,7 @@ use bytes::Bytes;
 use model::NodeId;
 use model::controller::recovery::Installation;
 use model::controller::security::Role;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::peer_requests::PeerResponse;
 use node_base::rpc::recovery::RecoveryCall;
 use node_base::rpc::requests::Request;

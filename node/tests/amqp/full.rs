@@ -1,4 +1,4 @@
-//! Fills state that clients can grow up to its limit. The node must refuse more with an explanation, and still restart.
+//! Fills state that clients can grow up to its limit. The node must reject more with an explanation, and still restart.
 
 use wire::amqp::method::{Method, connection, exchange};
 use wire::amqp::{TableBuilder, Value};

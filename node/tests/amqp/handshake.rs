@@ -1,4 +1,4 @@
-//! How a connection begins and ends, and what is refused on the way.
+//! How a connection begins and ends, and what is rejected on the way.
 
 use std::time::Duration;
 

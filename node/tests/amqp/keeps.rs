@@ -223,7 +223,7 @@ async fn a_dead_letter_reaches_more_queues_than_its_outbox_can_name() {
 /// Dead letters that cannot leave are the fastest way to fill a cursor.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "test-long: slow"]
-async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
+async fn a_queue_whose_cursor_is_full_rejects_timed_messages_and_is_drained() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     client

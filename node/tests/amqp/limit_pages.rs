@@ -74,9 +74,9 @@ async fn limits_are_imported_after_the_queues_and_exported() {
     assert_eq!(names(&get(&node, "/api/queues/shop").await), ["a", "b"]);
     assert_eq!(get(&node, "/api/user-limits").await, json!([{ "user": "ann", "value": { "max-channels": 4 } }]));
 
-    let (status, refusal) = asked(&node, "PUT /api/queues/shop/c", &json!({})).await;
+    let (status, rejection) = asked(&node, "PUT /api/queues/shop/c", &json!({})).await;
     let why = "cannot declare queue 'c': queue limit in vhost 'shop' (1) is reached";
-    assert!(status == 400 && refusal["reason"].as_str().is_some_and(|reason| reason.ends_with(why)), "{refusal}");
+    assert!(status == 400 && rejection["reason"].as_str().is_some_and(|reason| reason.ends_with(why)), "{rejection}");
 
     let exported = get(&node, "/api/definitions").await;
     assert_eq!(exported["parameters"], json!([of("shop")]));

@@ -1,4 +1,4 @@
-//! Direct reply-to: requests carry a reply address, replies reach the requester from any node, and misuse is refused.
+//! Direct reply-to: requests carry a reply address, replies reach the requester from any node, and misuse is rejected.
 
 use wire::amqp::method::{Method, basic, confirm, queue};
 use wire::amqp::{Array, Properties, ShortStr, TableBuilder, Value};

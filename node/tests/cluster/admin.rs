@@ -231,8 +231,8 @@ async fn every_answer_is_what_the_document_says() {
                 "delete" if path.ends_with("{group}") => send(admin, "DELETE", &filled, "{\"dry_run\":true}").await,
                 "delete" => send(admin, "DELETE", &filled, "{}").await,
                 "put" => send(admin, "PUT", &filled, "{}").await,
-                // A single node cannot hand anything over, so some requests are refused. Refusals must match the schema
-                // too.
+                // A single node cannot hand anything over, so some requests are rejected. Rejections must match the
+                // schema too.
                 _ if path.ends_with("/seek") => change(admin, &filled, "{\"to\":\"start\"}").await,
                 _ if path.ends_with("/records") => change(admin, &filled, "{\"value\":\"v\"}").await,
                 _ if path == "/v1/messages" => change(admin, &filled, "{\"routing_key\":\"q\",\"body\":\"b\"}").await,

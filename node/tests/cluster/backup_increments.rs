@@ -98,7 +98,7 @@ fn pins(nodes: &[&NodeHandles], group: GroupId) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_gets_what_is_new_through_a_purge_and_an_outage_and_refuses_another_past() {
+async fn a_copy_gets_what_is_new_through_a_purge_and_an_outage_and_rejects_another_past() {
     let world = World::new(3, 3);
     let mut nodes = world.found().await;
     let all: Vec<&NodeHandles> = nodes.iter().map(|node| node.handles()).collect();

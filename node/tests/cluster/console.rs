@@ -34,7 +34,7 @@ async fn a_page_fails_with_the_status_of_its_cause() {
     }
 
     assert_eq!(confirm(nodes[0].addresses().admin, "seek?queue=q&position=1").await.0, 409);
-    v1.refuses(409, "POST /v1/queues/q/seek", &json!({ "to": { "offset": 1 } }), "past the end of queue q").await;
+    v1.rejects(409, "POST /v1/queues/q/seek", &json!({ "to": { "offset": 1 } }), "past the end of queue q").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,7 +66,7 @@ async fn forms_take_units_and_find_a_binding_by_its_text() {
     assert_eq!(confirm(admin, unbind).await.0, 404);
 }
 
-/// A key that a form offers and its room does not know would be refused, or would get a warning.
+/// A key that a form offers and its room does not know would be rejected, or would get a warning.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rooms_know_every_key_that_a_form_offers() {
     let world = World::new(1, 1);

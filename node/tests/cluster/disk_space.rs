@@ -22,14 +22,14 @@ async fn a_plan_that_does_not_fit_is_rejected_with_the_figures() {
     let _fourth = join_fourth(&world, &nodes).await;
 
     let admin = operating(&brokers[0].cluster);
-    let refusals = [
+    let rejections = [
         admin.move_partition("t", PartitionIndex(0), [1, 2, 4].map(NodeId).to_vec()).await.unwrap_err(),
         admin.decommission(NodeId(3), false).await.unwrap_err(),
         admin.rebalance(false).await.unwrap_err(),
     ];
-    for refusal in refusals {
-        let text = refusal.to_string();
-        assert!(matches!(refusal, NotBegun::NoSpace(_)), "{text}");
+    for rejection in rejections {
+        let text = rejection.to_string();
+        assert!(matches!(rejection, NotBegun::NoSpace(_)), "{text}");
         assert!(text.contains("the disk of node 4 needs") && text.contains("a reserve of 320.0 MiB"), "{text}");
     }
     assert!(brokers[0].image().operations.is_empty());

@@ -1,4 +1,4 @@
-//! How nodes form or join a cluster, stay members, and are refused.
+//! How nodes form or join a cluster, stay members, and are rejected.
 use std::collections::BTreeSet;
 use std::time::Duration;
 

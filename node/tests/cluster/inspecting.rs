@@ -83,9 +83,9 @@ async fn logs_and_findings_show_a_lost_leader_as_unknown() {
 
     assert_eq!(column(&v1.get("/v1/logs?topic=t").await, "/state/end"), json!([null, 3]));
     assert_eq!(v1.get("/v1/history").await["partial"], true);
-    v1.refuses(503, "GET /v1/topics/t/records", &Value::Null, "no leader").await;
-    v1.refuses(503, "GET /v1/topics/t/partitions/0/records/0", &Value::Null, "no leader").await;
-    v1.refuses(503, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "0" }), "t-0 did not respond").await;
+    v1.rejects(503, "GET /v1/topics/t/records", &Value::Null, "no leader").await;
+    v1.rejects(503, "GET /v1/topics/t/partitions/0/records/0", &Value::Null, "no leader").await;
+    v1.rejects(503, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "0" }), "t-0 did not respond").await;
     assert_eq!(crate::cluster::admin::fetch(nodes[0].addresses().admin, "/console/record?topic=t").await.0, 503);
 }
 
@@ -142,6 +142,6 @@ async fn a_bad_query_is_400_and_a_missing_thing_404() {
         (400, "queues/none/cursor?from=x", "from"),
         (404, "queues/none/dead-letters", "no queue none"),
     ] {
-        v1.refuses(status, &format!("GET /v1/{page}"), &Value::Null, text).await;
+        v1.rejects(status, &format!("GET /v1/{page}"), &Value::Null, text).await;
     }
 }

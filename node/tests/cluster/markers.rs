@@ -1,6 +1,6 @@
 //! The log's side of a transaction: batches that are pipelined behind their first one, markers, and a new leader.
 use futures::future::join_all;
-use model::machine::{AppendError, TransactionRefusal};
+use model::machine::{AppendError, TransactionRejection};
 use model::record::BatchKind;
 use model::transaction::{Begin, End, Outcome, ProducerEpoch, digest};
 use node::base::{Error, PartitionRef};
@@ -49,7 +49,7 @@ async fn a_marker_ends_its_transaction_once() {
         let end = End { number: begin.number, outcome: Outcome::Abort, next_epoch: 0 };
         assert_eq!(handles.log.end_transaction(partition, PRODUCER, end, coordinator_epoch).await, Ok(()));
     }
-    assert_eq!(send(3, Some(begin)).await, Err(Error::Rejected(TransactionRefusal::NotOpen.into())));
+    assert_eq!(send(3, Some(begin)).await, Err(Error::Rejected(TransactionRejection::NotOpen.into())));
 
     let read = handles.log.read(read_request(partition, 3)).await.unwrap();
     assert_eq!(Vec::from_iter(read.batches.iter().map(|batch| batch.kind)), [BatchKind::Aborted, BatchKind::Marker]);

@@ -4,7 +4,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use model::mirror::MirrorChange;
 use model::record::BatchKind::{Data, Marker};
-use model::stream::{IdRefusal, UnmetCondition};
+use model::stream::{IdRejection, UnmetCondition};
 use node::base::{Error, PartitionRef};
 use node::handles::NodeHandles;
 use node::mirrors::{self, MirrorError, MirrorStatus, MirrorStep, PlacedBatch};
@@ -54,7 +54,7 @@ async fn any_node_fills_a_mirror_that_rejects_producers_until_it_opens() {
     let produced =
         join_all(all.iter().map(|handles| handles.log.append(request(partition, vec![batch(&["early"])])))).await;
     assert!(
-        produced.contains(&Err(Error::Rejected(IdRefusal::Unmet(UnmetCondition::Mirrored).into()))),
+        produced.contains(&Err(Error::Rejected(IdRejection::Unmet(UnmetCondition::Mirrored).into()))),
         "{produced:?}"
     );
     assert!(send(all[0], partition, MirrorStep::Status).await.unwrap().mirror.unwrap().refused_at_ms.is_some());

@@ -1,5 +1,5 @@
 //! Whole nodes in one process, on simulated disks and loopback sockets, used through the broker.
-//! Covers what a cluster must do for every protocol: form, agree, survive faults, admit and refuse nodes.
+//! Covers what a cluster must do for every protocol: form, agree, survive faults, admit and reject nodes.
 mod admin;
 mod backup;
 mod backup_increments;

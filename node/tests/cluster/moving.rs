@@ -33,7 +33,7 @@ async fn ask(handles: &NodeHandles, partition: PartitionRef, to: Wanted) -> Resu
         .await
         .unwrap();
     let Outcome::Each(mut results) = reply.outcome else { panic!("{reply:?}") };
-    results.remove(0).map_err(|refusal| refusal.code)
+    results.remove(0).map_err(|rejection| rejection.code)
 }
 
 async fn finished(brokers: &[&NodeHandles], partition: PartitionRef) {

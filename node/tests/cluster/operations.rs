@@ -76,7 +76,7 @@ pub async fn move_unchecked(handles: &NodeHandles) -> u64 {
     id
 }
 
-/// Starts a drain. Retries while it is refused as unsafe, because a replica may lag briefly on a busy machine.
+/// Starts a drain. Retries while it is rejected as unsafe, because a replica may lag briefly on a busy machine.
 async fn drained(handles: &NodeHandles, node: u32) -> u64 {
     loop {
         match operating(&handles.cluster).drain(NodeId(node), false).await {

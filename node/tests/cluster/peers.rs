@@ -13,7 +13,7 @@ use node::peer::directory::{Directory, Member};
 use node::peer::hello::{self, Hello};
 use node::peer::listener::{self, Server, Services};
 use node::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
-use node::peer::refusal::RemoteError;
+use node::peer::rejection::RemoteError;
 use node::platform::formats::HELLO;
 use node::platform::{Net, Stop, Stopper, TcpNet};
 use node::rpc::peer_requests::{PeerRequest, PeerResponse};

@@ -270,14 +270,14 @@ async fn a_survivor_takes_part_although_the_coordinating_node_has_missed_its_joi
 async fn a_wrong_list_of_lost_nodes_changes_nothing() {
     let mut scene = Scene::new(3).await;
     let v1 = scene.v1(1).await;
-    v1.refuses(409, RECOVER, &json!({ "lost": [3] }), "still hears node 3").await;
-    v1.refuses(404, RECOVER, &json!({ "lost": [9] }), "never had a node 9").await;
-    v1.refuses(422, RECOVER, &json!({ "lost": [1] }), "node 1 is serving this request").await;
-    v1.refuses(422, RECOVER, &json!({ "lost": [] }), "no node is named as lost").await;
+    v1.rejects(409, RECOVER, &json!({ "lost": [3] }), "still hears node 3").await;
+    v1.rejects(404, RECOVER, &json!({ "lost": [9] }), "never had a node 9").await;
+    v1.rejects(422, RECOVER, &json!({ "lost": [1] }), "node 1 is serving this request").await;
+    v1.rejects(422, RECOVER, &json!({ "lost": [] }), "no node is named as lost").await;
     scene.all_ready().await;
 
     scene.kill(&[2, 3]).await;
-    v1.refuses(503, RECOVER, &json!({ "lost": [3] }), "node 2 must take part").await;
+    v1.rejects(503, RECOVER, &json!({ "lost": [3] }), "node 2 must take part").await;
     scene.start(2).await;
     scene.all_ready().await;
     scene.end().await;
@@ -292,8 +292,8 @@ async fn an_interrupted_recovery_survives_a_restart_and_is_finished_through_anot
     let freeze = TakeRecoveryStep { token: 7, step: RecoveryStep::Freeze };
     scene.nodes[&1].handles().call_node(NodeId(1), freeze).await.unwrap();
     let of_other_run = TakeRecoveryStep { token: 8, step: RecoveryStep::Finish };
-    let refusal = scene.nodes[&1].handles().call_node(NodeId(1), of_other_run).await.unwrap_err();
-    assert_eq!(refusal.to_string(), "another recovery has started");
+    let rejection = scene.nodes[&1].handles().call_node(NodeId(1), of_other_run).await.unwrap_err();
+    assert_eq!(rejection.to_string(), "another recovery has started");
 
     scene.kill(&[1]).await;
     scene.start(1).await;
@@ -322,7 +322,7 @@ async fn a_queue_without_a_survivor_restarts_empty_only_if_that_is_allowed() {
 
     let survivor = *scene.nodes.keys().next().unwrap();
     let v1 = scene.v1(survivor).await;
-    v1.refuses(409, RECOVER, &json!({ "lost": lost }), "a replica of jobs-0: add --allow-empty").await;
+    v1.rejects(409, RECOVER, &json!({ "lost": lost }), "a replica of jobs-0: add --allow-empty").await;
     assert!(
         scene.all(|handles| handles.image().nodes.len() == 4
             && handles.cluster.replicas().rafts()[0].id() == GroupId::CONTROLLER)

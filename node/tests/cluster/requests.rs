@@ -1,14 +1,14 @@
 //! Requests between nodes: each way to fail has an error of its own, whichever node is asked.
 use model::{GroupId, NodeId};
 use node::base::PeerCallError;
-use node::peer::refusal::RemoteError;
+use node::peer::rejection::RemoteError;
 use node::platform::formats::{Formats, HELLO};
 use node::rpc::requests::{Quorum, Sizes, State};
 
 use crate::cluster::world::{World, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_keeps_its_type_from_this_node_and_from_another() {
+async fn a_rejection_keeps_its_type_from_this_node_and_from_another() {
     let nodes = World::new(3, 3).found().await;
     let handles = nodes[0].handles();
     let unknown = GroupId(u32::MAX);

@@ -18,7 +18,7 @@ async fn every_node_resets_a_group_and_a_dry_run_changes_nothing() {
     let nodes = with_records(&world).await;
     let v1 = V1::of(&nodes[0]).await;
     v1.expect(200, RESET, &json!({ "topic": "t", "position": "latest", "dry_run": true })).await;
-    v1.refuses(404, "GET /v1/groups/g", &Value::Null, "no group").await;
+    v1.rejects(404, "GET /v1/groups/g", &Value::Null, "no group").await;
 
     let moved = v1.expect(200, RESET, &json!({ "topic": "t", "partitions": [1], "position": "2" })).await;
     assert_eq!(moved, json!([{ "topic": "t", "partition": 1, "before": null, "after": 2 }]));
@@ -36,7 +36,7 @@ async fn every_node_resets_a_group_and_a_dry_run_changes_nothing() {
     assert_eq!(committed(&v1).await, json!([5, 3]));
 
     v1.expect(200, "DELETE /v1/groups/g", &json!({})).await;
-    v1.refuses(404, "DELETE /v1/groups/g", &json!({}), "no group").await;
+    v1.rejects(404, "DELETE /v1/groups/g", &json!({}), "no group").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -44,7 +44,7 @@ async fn a_refused_reset_or_deletion_says_why_and_keeps_the_offsets() {
     let world = World::new(1, 1);
     let nodes = with_records(&world).await;
     let v1 = V1::of(&nodes[0]).await;
-    v1.refuses(404, RESET, &json!({ "position": "0" }), "no group").await;
+    v1.rejects(404, RESET, &json!({ "position": "0" }), "no group").await;
     v1.expect(200, RESET, &json!({ "topic": "t", "position": "1" })).await;
 
     for (status, body, text) in [
@@ -55,14 +55,14 @@ async fn a_refused_reset_or_deletion_says_why_and_keeps_the_offsets() {
         (422, json!({ "position": "soon" }), "a time ago such as 2h"),
         (422, json!({ "topic": "t" }), "position"),
     ] {
-        v1.refuses(status, RESET, &body, text).await;
+        v1.rejects(status, RESET, &body, text).await;
     }
     let long_id = format!("POST /v1/groups/{}/reset", "g".repeat(model::limits::GROUP_ID_BYTES_MAX + 1));
-    v1.refuses(400, &long_id, &json!({ "topic": "t", "position": "0" }), "the id of a new group").await;
+    v1.rejects(400, &long_id, &json!({ "topic": "t", "position": "0" }), "the id of a new group").await;
 
     let client = Client::new(&nodes[0].addresses().kafka.to_string());
     Member::new(client, "g", "t").await.unwrap().heartbeat().await.unwrap();
-    v1.refuses(409, RESET, &json!({ "position": "0" }), "group g has 1 member").await;
-    v1.refuses(409, "DELETE /v1/groups/g", &json!({}), "group g has 1 member").await;
+    v1.rejects(409, RESET, &json!({ "position": "0" }), "group g has 1 member").await;
+    v1.rejects(409, "DELETE /v1/groups/g", &json!({}), "group g has 1 member").await;
     assert_eq!(committed(&v1).await, json!([1, 1]));
 }

@@ -14,7 +14,7 @@ async fn set_configs(v1: &V1) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_is_created_configured_and_deleted_and_refusals_change_nothing() {
+async fn a_topic_is_created_configured_and_deleted_and_rejections_change_nothing() {
     let world = World::new(1, 1);
     let nodes = world.found().await;
     let v1 = V1::of(&nodes[0]).await;
@@ -36,7 +36,7 @@ async fn a_topic_is_created_configured_and_deleted_and_refusals_change_nothing()
         (404, "DELETE /v1/topics/none", json!({}), "no topic none"),
         (422, "DELETE /v1/topics/t", json!({ "dry_run": true }), "dry_run"),
     ] {
-        v1.refuses(status, request, &body, text).await;
+        v1.rejects(status, request, &body, text).await;
     }
     assert_eq!(column(&v1.get("/v1/topics").await, "/name"), json!(["t"]));
     assert_eq!(set_configs(&v1).await, json!({ "retention.ms": "3600000" }));

@@ -68,7 +68,7 @@ impl V1 {
     }
 
     /// Checks that a request fails with `status`, and that the problem's detail contains `text`.
-    pub async fn refuses(&self, status: u16, request: &str, body: &Value, text: &str) {
+    pub async fn rejects(&self, status: u16, request: &str, body: &Value, text: &str) {
         let problem = self.expect(status, request, body).await;
         assert!(problem["detail"].as_str().unwrap().contains(text), "{request} {body}: {problem}");
     }

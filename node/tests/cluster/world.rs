@@ -225,15 +225,15 @@ pub fn read_request(partition: PartitionRef, offset: i64) -> ReadRequest {
 /// Reads all values, with their offsets, from the current leader.
 pub async fn read_all(nodes: &[&NodeHandles], partition: PartitionRef) -> Vec<(i64, String)> {
     let until = Instant::now() + WAIT_TIMEOUT;
-    let mut refusals = Vec::new();
+    let mut rejections = Vec::new();
     loop {
         for handles in nodes {
             match read_from(handles, partition).await {
                 Ok(values) => return values,
-                Err(error) => refusals.push((handles.node_id(), error)),
+                Err(error) => rejections.push((handles.node_id(), error)),
             }
         }
-        assert!(Instant::now() < until, "no node answers a read: {:?}", &refusals[refusals.len() - nodes.len()..]);
+        assert!(Instant::now() < until, "no node answers a read: {:?}", &rejections[rejections.len() - nodes.len()..]);
         sleep(Duration::from_millis(20)).await;
     }
 }

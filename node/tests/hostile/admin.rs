@@ -62,7 +62,7 @@ async fn capped<T>(what: &str, work: impl Future<Output = T>) -> T {
 /// A node whose queue `q` has `count` copies of a batch.
 async fn queue_of(batch: &Bytes, count: usize) -> Node {
     let node = start().await;
-    // The simulated disk is memory too, so the target of redrives refuses what it gets.
+    // The simulated disk is memory too, so the target of redrives rejects what it gets.
     let full = r#"{"arguments": {"x-max-length": 0, "x-overflow": "reject-publish"}}"#;
     for (queue, settings) in [("q", ""), ("full", full)] {
         assert_eq!(ask(&node, &format!("PUT /api/queues/%2F/{queue}"), settings).await.0, 201);

@@ -1,4 +1,4 @@
-//! Configs as Kafka's tools send them: what reads back, what is refused with which advice, and what is never shown.
+//! Configs as Kafka's tools send them: what reads back, what is rejected with which advice, and what is never shown.
 use crate::kafka::admin::{describe, value};
 use crate::support::node::{start, try_config};
 use node::access::Caller;
@@ -51,8 +51,8 @@ async fn a_config_that_is_unsafe_to_ignore_is_refused_with_advice() {
         (TOPIC, "t", "log.roll.hours", "1", "use segment.ms=3600000"),
         (GROUP, "g", "group.consumer.session.timeout.ms", "50000", "use consumer.session.timeout.ms=50000"),
     ] {
-        let refusal = try_config(&mut client, kind, name, &[(key, value)]).await.unwrap_err();
-        assert!(refusal.starts_with("40: ") && refusal.contains(advice), "{refusal}");
+        let rejection = try_config(&mut client, kind, name, &[(key, value)]).await.unwrap_err();
+        assert!(rejection.starts_with("40: ") && rejection.contains(advice), "{rejection}");
     }
 }
 
@@ -66,10 +66,10 @@ async fn a_client_may_set_any_broker_key_but_an_operators_typo_is_refused() {
     }
     assert!(!format!("{:?}", node.handles().image().settings).contains("s3cret"), "secrets are not even stored");
     let typo = SettingsChange { set: [("num.partitons".to_owned(), "1".to_owned())].into(), ..Default::default() };
-    let Err(NotSet::Refused(refusal)) = node.handles().cluster.settings().change(&Caller::owner(), typo).await else {
+    let Err(NotSet::Refused(rejection)) = node.handles().cluster.settings().change(&Caller::owner(), typo).await else {
         panic!("a typo is taken")
     };
-    assert!(refusal.message.ends_with("did you mean num.partitions?"), "{refusal}");
+    assert!(rejection.message.ends_with("did you mean num.partitions?"), "{rejection}");
     let unset = SettingsChange { node: Some(1), unset: vec!["plugin.token".to_owned()], ..Default::default() };
     assert_eq!(node.handles().cluster.settings().change(&Caller::owner(), unset).await.unwrap().len(), 1);
 }

@@ -52,7 +52,7 @@ async fn leader(node: &Node) -> i32 {
     node.client().await.call(12, &ask_for(TOPIC, false)).await.topics[0].partitions[0].leader_id
 }
 
-/// Transfers the leadership through any node. A transfer is refused while a replica lags on a busy machine.
+/// Transfers the leadership through any node. A transfer is rejected while a replica lags on a busy machine.
 async fn move_to(asked: &Node, partition: PartitionRef, to: u32) {
     until("the leadership", || async {
         match ClusterAdmin::node(asked.handles().cluster.clone()).transfer(partition, Some(NodeId(to))).await {

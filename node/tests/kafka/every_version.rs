@@ -301,7 +301,7 @@ fn codes(response: &AnyResponse) -> Vec<i16> {
 }
 
 #[tokio::test]
-async fn every_version_can_carry_its_refusal() {
+async fn every_version_can_carry_its_rejection() {
     let node = start().await;
     let id = node.topic(TOPIC, 2).await;
     let mut client = crate::kafka::acls::client_of(&node, "nobody", None).await;

@@ -1,5 +1,5 @@
 //! AlterPartitionReassignments and ListPartitionReassignments as Kafka's tools send them: shrink, grow, reorder, and
-//! every refusal.
+//! every rejection.
 use wire::kafka::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use wire::kafka::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
 use wire::kafka::{ErrorCode, Str};
@@ -100,8 +100,8 @@ async fn a_higher_replication_factor_is_refused_if_the_replicas_do_not_fit() {
     until("the report of node 3", || async { is_reported().then_some(()) }).await;
 
     let answer = client.call(1, &asked("t", &[(0, Some(&[1, 2, 3]))])).await;
-    let refusal = &answer.responses[0].partitions[0];
-    assert_eq!(refusal.error_code, ErrorCode::InvalidReplicaAssignment.code());
-    assert!(refusal.error_message.as_ref().unwrap().as_str().contains("the disk of node 3 needs"), "{refusal:?}");
+    let rejection = &answer.responses[0].partitions[0];
+    assert_eq!(rejection.error_code, ErrorCode::InvalidReplicaAssignment.code());
+    assert!(rejection.error_message.as_ref().unwrap().as_str().contains("the disk of node 3 needs"), "{rejection:?}");
     assert_eq!(codes(&mut client, &asked("t", &[(0, Some(&[1, 2]))])).await, [0]);
 }

@@ -70,13 +70,13 @@ async fn members_share_a_partition_and_are_described() {
         assert_eq!((assigned[0].topic_id, &assigned[0].partitions[..]), (queue.topic, &[0][..]));
         assert_eq!(error(heartbeat(&mut queue.admin, id, joined.member_epoch).await.error_code), OK);
     }
-    for (id, epoch, refusal) in [
+    for (id, epoch, rejection) in [
         ("ann", 99, ErrorCode::FencedMemberEpoch),
         ("eve", 1, ErrorCode::UnknownMemberId),
         ("", 0, ErrorCode::InvalidRequest),
         ("ann", -2, ErrorCode::InvalidRequest),
     ] {
-        assert_eq!(error(heartbeat(&mut queue.admin, id, epoch).await.error_code), refusal, "{id} {epoch}");
+        assert_eq!(error(heartbeat(&mut queue.admin, id, epoch).await.error_code), rejection, "{id} {epoch}");
     }
 
     let group = describe(&mut queue.admin).await;
@@ -133,7 +133,7 @@ async fn a_name_belongs_to_one_kind_of_group() {
 }
 
 #[tokio::test]
-async fn every_api_refuses_a_user_without_the_group() {
+async fn every_api_rejects_a_user_without_the_group() {
     let queue = Queue::start(1, &[]).await;
     let mut nobody = Member::new(client_of(&queue.node, "nobody", None).await, "ann", queue.topic);
     secure(&queue.node, SecurityChange::Authorize(Authorization::Closed)).await;

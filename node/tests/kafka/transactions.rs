@@ -340,7 +340,7 @@ async fn a_new_leader_rejects_a_reused_sequence_number_and_acknowledges_a_retry(
 #[tokio::test]
 async fn what_arrives_after_the_marker_opens_no_transaction() {
     let nodes = ready().await;
-    for (version, refusal) in [(TV1, ErrorCode::InvalidTxnState), (TV2, ErrorCode::InvalidProducerEpoch)] {
+    for (version, rejection) in [(TV1, ErrorCode::InvalidTxnState), (TV2, ErrorCode::InvalidProducerEpoch)] {
         let mut producer = Producer::start(&nodes, "tx", version).await;
         producer.write(&nodes, 0, "early").await;
         producer.commit_offset(1).await;
@@ -351,9 +351,9 @@ async fn what_arrives_after_the_marker_opens_no_transaction() {
         assert_eq!(stable_offset(&nodes[0]).await, -1);
 
         for late in &late_batches {
-            assert_eq!(producer.send(&nodes, late).await, refusal);
+            assert_eq!(producer.send(&nodes, late).await, rejection);
         }
-        assert_eq!(producer.send_offset(&late_offset).await, refusal);
+        assert_eq!(producer.send_offset(&late_offset).await, rejection);
     }
     assert!(committed(&nodes, 0).await.is_empty() && committed(&nodes, 1).await.is_empty());
     assert_eq!(stable_offset(&nodes[0]).await, -1);
@@ -475,7 +475,7 @@ async fn markers_and_offsets_pass_a_disk_quota() {
 }
 
 #[tokio::test]
-async fn every_version_refuses_a_user_without_the_transactional_id() {
+async fn every_version_rejects_a_user_without_the_transactional_id() {
     const FORBIDDEN: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
     let nodes = ready().await;
     let owner = Producer::start(&nodes, "tx", TV2).await;
@@ -503,7 +503,7 @@ async fn every_version_refuses_a_user_without_the_transactional_id() {
 }
 
 #[tokio::test]
-async fn a_cluster_at_level_4_refuses_a_transactional_id_for_good() {
+async fn a_cluster_at_level_4_rejects_a_transactional_id_for_good() {
     const REFUSED: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
     let nodes = [start_with_protocols(Formats::RELEASE_0_2).await];
     nodes[0].topic(TOPIC, 1).await;

@@ -70,7 +70,7 @@ async fn only_the_connection_that_takes_a_stream_for_a_queue_must_say_where_it_s
         node.handles().queues.topology().describe_vhost(&Caller::owner(), "/", metadata).await.unwrap();
         let mut worker = Frames::channel(&node).await;
         worker.declare(name, Table::default()).await;
-        // The second refusal is on a channel that has declared nothing.
+        // The second rejection is on a channel that has declared nothing.
         for no_ack in [false, true] {
             worker.send(1, basic::Consume { queue: short(name), no_ack, ..Default::default() }).await;
             assert!(worker.channel_closed(406).await.contains("consume with x-stream-offset"));

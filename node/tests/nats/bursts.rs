@@ -71,8 +71,8 @@ async fn a_readers_pull_by_bytes_gets_exactly_the_messages_that_fit() {
     for _ in 0..3 {
         let job = client.request(pull("twin", &json!(1))).unwrap();
         let bytes = job.subject.len() + job.reply.len() + job.body.len();
-        let refusal = client.request(pull("scan", &json!({"batch": 9, "max_bytes": bytes - 1}))).unwrap();
-        assert_eq!(refusal.status(), "409 Message Size Exceeds MaxBytes");
+        let rejection = client.request(pull("scan", &json!({"batch": 9, "max_bytes": bytes - 1}))).unwrap();
+        assert_eq!(rejection.status(), "409 Message Size Exceeds MaxBytes");
         assert_eq!(client.request(pull("scan", &json!({"batch": 9, "max_bytes": bytes}))).unwrap().body, job.body);
     }
 }

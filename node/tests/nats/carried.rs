@@ -54,7 +54,7 @@ async fn a_consumer_at_its_limit_acknowledges_and_pulls_with_one_entry() {
         }
     }
 
-    // A pull that is refused loses no acknowledgement.
+    // A pull that is rejected loses no acknowledgement.
     assert!(ack_and_pull(&mut client, &job, &inbox, r#"{"group": "first"}"#).status().starts_with("400"));
     assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["num_ack_pending"], 0);
 

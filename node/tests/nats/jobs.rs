@@ -73,8 +73,8 @@ async fn a_pull_by_bytes_gets_exactly_the_messages_that_fit() {
         for _ in 0..11 {
             let job = pull(&mut client, sample, &json!(1));
             let bytes = job.subject.len() + job.reply.len() + job.headers.len() + job.body.len();
-            let refusal = pull(&mut client, name, &json!({"batch": 9, "max_bytes": bytes - 1}));
-            assert_eq!(refusal.status(), "409 Message Size Exceeds MaxBytes");
+            let rejection = pull(&mut client, name, &json!({"batch": 9, "max_bytes": bytes - 1}));
+            assert_eq!(rejection.status(), "409 Message Size Exceeds MaxBytes");
             assert_eq!(pull(&mut client, name, &json!({"batch": 9, "max_bytes": bytes})).subject, job.subject);
         }
     }
@@ -109,7 +109,7 @@ async fn only_a_pause_is_refused_for_its_storage_level() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_cannot_store_ttls_drops_their_field_and_refuses_their_use() {
+async fn a_cluster_that_cannot_store_ttls_drops_their_field_and_rejects_their_use() {
     let (_node, mut client) = start_with_jobs(0).await;
     for (verb, name) in [("UPDATE", "jobs"), ("CREATE", "new")] {
         let config = json!({"subjects": [format!("{name}.*")], "allow_msg_ttl": true});
@@ -191,7 +191,7 @@ async fn a_deleted_message_does_not_count_as_redelivered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_work_queue_refuses_consumers_with_the_codes_of_nats() {
+async fn a_work_queue_rejects_consumers_with_the_codes_of_nats() {
     let (_node, mut client) = start_with_jobs(0).await;
     client.ask("STREAM.CREATE.work", &json!({"subjects": ["work"], "retention": "workqueue"}));
     client.ask("CONSUMER.CREATE.work.crew", &json!({"config": {"durable_name": "crew", "ack_policy": "explicit"}}));

@@ -1,4 +1,4 @@
-//! The refusals and statuses by which JetStream's clients decide what to do next.
+//! The rejections and statuses by which JetStream's clients decide what to do next.
 use std::time::Duration;
 
 use harness::nats::{Message, Nats};
@@ -73,7 +73,7 @@ async fn a_waiting_pull_is_told_that_the_only_node_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_stream_that_has_declined_direct_gets_refuses_them() {
+async fn only_a_stream_that_has_declined_direct_gets_rejects_them() {
     let (_node, mut client) = start_with_jobs(1).await;
     let get = |client: &mut Nats, stream: &str| {
         let answer = client.request(Message::new(&format!("$JS.API.DIRECT.GET.{stream}"), r#"{"seq": 1}"#)).unwrap();

@@ -268,7 +268,7 @@ async fn messages_wait_expire_and_come_by_priority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_queues_drop_or_refuse() {
+async fn full_queues_drop_or_reject() {
     let node = start().await;
     let handles = node.handles();
     let bounded = Arguments { max_length: Some(3), ..Arguments::default() };
@@ -279,15 +279,15 @@ async fn full_queues_drop_or_refuse() {
     let mut consumer = Consumer::of(handles, &drops, 9).await;
     assert_eq!(texts(&consumer.take(3).await), numbers(7..10));
     let overflow = model::controller::topology::Overflow::RejectPublish;
-    let refuses = declare(handles, "refuses", Arguments { overflow, ..bounded }).await;
-    publish(handles, &refuses, numbers(0..3)).await;
+    let rejects = declare(handles, "refuses", Arguments { overflow, ..bounded }).await;
+    publish(handles, &rejects, numbers(0..3)).await;
     assert_eq!(
-        queues.publish_to(Permit::node(refuses.clone()), message("one too many")).await,
+        queues.publish_to(Permit::node(rejects.clone()), message("one too many")).await,
         Err(PublishError::Rejected)
     );
-    let readable = Permit::node(refuses.clone());
+    let readable = Permit::node(rejects.clone());
     assert_eq!(queues.purge(&readable).await, Ok(3));
-    publish(handles, &refuses, numbers(3..4)).await;
+    publish(handles, &rejects, numbers(3..4)).await;
     let got = queues.get(&readable).await.expect("an answer").expect("a message");
     assert_eq!((text(&got.delivered), got.remaining), ("3".to_owned(), 0));
     assert!(queues.get(&readable).await.expect("an answer").is_none());
@@ -296,7 +296,7 @@ async fn full_queues_drop_or_refuse() {
     assert!(again.delivered.redelivered);
     again.subscription.settle(again.delivered.offset, Verdict::Accept);
     drop(again);
-    let empty = until("an end", || async { queues.counts(&refuses).await.ok().filter(|c| c.unacked == 0) }).await;
+    let empty = until("an end", || async { queues.counts(&rejects).await.ok().filter(|c| c.unacked == 0) }).await;
     assert_eq!(empty.ready, 0);
 }
 

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use model::controller::topology::Arguments;
-use model::stream::{Id, LeaseVerdict, Leases, Receipt, Rules, StreamRefusal, Terms, WantedId};
+use model::stream::{Id, LeaseVerdict, Leases, Receipt, Rules, StreamRejection, Terms, WantedId};
 use node::access::{Caller, Permit};
 use node::delivery::{
     ClaimRequest, ClaimTarget, CursorStart, NewEntry, StreamHandle, TakeRequest, TrimRequest, TrimStrategy,
@@ -101,7 +101,7 @@ async fn a_group_replaces_a_reader_that_yields_its_name_and_is_spared_its_receip
     consumers.open_group(&cursor, CursorStart::Offset(0)).await.expect("a group");
 
     let receipts = [Receipt { offset: 0, deliveries: 1, verdict: LeaseVerdict::Accept }];
-    assert_eq!(consumers.settle_generation(&cursor, reader, &receipts).await, Err(StreamRefusal::NoCursor.into()));
+    assert_eq!(consumers.settle_generation(&cursor, reader, &receipts).await, Err(StreamRejection::NoCursor.into()));
 }
 
 /// Kills all nodes but the one with this id.

@@ -133,7 +133,7 @@ async fn the_lag_of_a_group_leaves_out_deleted_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_alarm_refuses_set_while_keys_are_renewed_deleted_and_expire() {
+async fn a_disk_alarm_rejects_set_while_keys_are_renewed_deleted_and_expire() {
     let node = start_with_protocols(Formats::OURS).await;
     let mut client = Client::connect(&node).await;
     assert_eq!(client.ask("SET held ann; SET brief ann", 2).await, ["+OK", "+OK"]);

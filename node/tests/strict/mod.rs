@@ -66,7 +66,7 @@ async fn a_grant_alone_is_served_and_listed_until_the_finalized_cluster_is_close
     until("level 5", || async { cluster.metadata().change_features(&owner, finalize()).await.ok() }).await;
     assert!(is_lenient(&node).await);
 
-    // A refusal of a cluster that is closed does not stand in the way.
+    // A rejection of a cluster that is closed does not stand in the way.
     assert!(node.handles().access.authorize(&bob(&node), Read, Resource::topic("salaries")).is_err());
     let Err(NotSecured::WouldForbid(causes)) = close(&node).await else { panic!("the cluster has shut Bob out") };
     assert_eq!(causes, ["bob may not read topic 'ledger:eu'"]);

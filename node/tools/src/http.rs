@@ -48,7 +48,7 @@ pub struct Response {
     pub lacks: Option<String>,
 }
 
-/// The node refuses the login or the user's rights, so another try is in vain.
+/// The node rejects the login or the user's rights, so another try is in vain.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NotAllowed(String);
@@ -80,7 +80,7 @@ impl Response {
     }
 }
 
-/// Other refusals have the same status, so the words decide.
+/// Other rejections have the same status, so the words decide.
 fn is_unsure(status: u16, body: &str) -> bool {
     status == 503 && body.contains(&AccessError::Unsure.to_string())
 }

@@ -13,10 +13,10 @@ mod transactions;
 mod upgraded;
 
 use model::machine::{AppendError, AppendReply};
-use model::mirror::{MirrorChange, MirrorRefusal};
+use model::mirror::{MirrorChange, MirrorRejection};
 use model::named::Named;
 use model::stream::{
-    Change, Command, ConsumerConflict, DeadlineCommand, IdRefusal, LedgerCommand, StreamRefusal, UnmetCondition,
+    Change, Command, ConsumerConflict, DeadlineCommand, IdRejection, LedgerCommand, StreamRejection, UnmetCondition,
 };
 use model::{Reply, limits};
 
@@ -73,7 +73,7 @@ const LOGS: &[(&str, Script)] = &[
     ("6/log-ledger", upgraded::ledger),
     ("6/log-mirrored-topic", mirrors::topic),
     ("6/log-mirrored-bucket", mirrors::bucket),
-    ("6/log-mirror-refusals", mirrors::refusals),
+    ("6/log-mirror-refusals", mirrors::rejections),
     ("6/log-mirror-adopted", mirrors::adopted),
     ("6/log-mirror-consumers", mirrors::consumers),
     ("6/log-resend-keys", appends::resend_keys),
@@ -172,7 +172,7 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Change(_, Change::Replace(_)),
         ]
     );
-    assert_refusals_are_covered(&coverage);
+    assert_rejections_are_covered(&coverage);
 }
 
 #[test]
@@ -196,49 +196,49 @@ fn the_limits_that_no_log_reaches_keep_their_released_values() {
     assert_eq!(limits::MARK_PAGES_RESERVED, 16);
 }
 
-fn assert_refusals_are_covered(coverage: &Coverage) {
+fn assert_rejections_are_covered(coverage: &Coverage) {
     // The exceptions take a stream of `STREAM_BYTES_MAX`, which is too slow to fill here.
-    assert_covers!(coverage.replies.iter().flat_map(refusals), [
-        StreamRefusal::NoCursor,
-        StreamRefusal::Exists,
-        StreamRefusal::TooManyCursors,
-        StreamRefusal::LongName,
-        StreamRefusal::CursorFull,
-        StreamRefusal::LogFull,
-        StreamRefusal::NotOwnTopic,
-        StreamRefusal::Invalid(_),
-        StreamRefusal::NotHeld,
-        StreamRefusal::Mirror(MirrorRefusal::NotMirror),
-        StreamRefusal::Mirror(MirrorRefusal::Used),
-        StreamRefusal::Mirror(MirrorRefusal::Fenced { .. }),
-        StreamRefusal::Mirror(MirrorRefusal::WrongPhase(_)),
-        StreamRefusal::Mirror(MirrorRefusal::WrongEnd { .. }),
-        StreamRefusal::Mirror(MirrorRefusal::Misplaced { .. }),
-        StreamRefusal::Conflict(ConsumerConflict::ConsumersMax),
-        StreamRefusal::Conflict(ConsumerConflict::Unfiltered),
-        StreamRefusal::Conflict(ConsumerConflict::Overlap),
-        StreamRefusal::Id(IdRefusal::NotGreater),
-        StreamRefusal::Id(IdRefusal::Exhausted),
-        StreamRefusal::Id(IdRefusal::NotOwnTopic),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Duplicate(_))),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Unexpected(_))),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::WrongLastMessageId)),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Unchecked)),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::MessagesMax)),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::BytesMax)),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::PerKeyMax)),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::NeedsKey)),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Sealed)),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Expired)),
-        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Mirrored)),
-    ], except StreamRefusal::StreamFull
-        | StreamRefusal::Mirror(MirrorRefusal::Full)
-        | StreamRefusal::Id(IdRefusal::StreamFull | IdRefusal::Unmet(UnmetCondition::KeysMax)));
+    assert_covers!(coverage.replies.iter().flat_map(rejections), [
+        StreamRejection::NoCursor,
+        StreamRejection::Exists,
+        StreamRejection::TooManyCursors,
+        StreamRejection::LongName,
+        StreamRejection::CursorFull,
+        StreamRejection::LogFull,
+        StreamRejection::NotOwnTopic,
+        StreamRejection::Invalid(_),
+        StreamRejection::NotHeld,
+        StreamRejection::Mirror(MirrorRejection::NotMirror),
+        StreamRejection::Mirror(MirrorRejection::Used),
+        StreamRejection::Mirror(MirrorRejection::Fenced { .. }),
+        StreamRejection::Mirror(MirrorRejection::WrongPhase(_)),
+        StreamRejection::Mirror(MirrorRejection::WrongEnd { .. }),
+        StreamRejection::Mirror(MirrorRejection::Misplaced { .. }),
+        StreamRejection::Conflict(ConsumerConflict::ConsumersMax),
+        StreamRejection::Conflict(ConsumerConflict::Unfiltered),
+        StreamRejection::Conflict(ConsumerConflict::Overlap),
+        StreamRejection::Id(IdRejection::NotGreater),
+        StreamRejection::Id(IdRejection::Exhausted),
+        StreamRejection::Id(IdRejection::NotOwnTopic),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Duplicate(_))),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Unexpected(_))),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::WrongLastMessageId)),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Unchecked)),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::MessagesMax)),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::BytesMax)),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::PerKeyMax)),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::NeedsKey)),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Sealed)),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Expired)),
+        StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Mirrored)),
+    ], except StreamRejection::StreamFull
+        | StreamRejection::Mirror(MirrorRejection::Full)
+        | StreamRejection::Id(IdRejection::StreamFull | IdRejection::Unmet(UnmetCondition::KeysMax)));
 }
 
-fn refusals(reply: &Reply) -> Vec<StreamRefusal> {
+fn rejections(reply: &Reply) -> Vec<StreamRejection> {
     let of_append = |reply: &AppendReply| match reply {
-        AppendReply::Err(AppendError::Id(refusal)) => Some(StreamRefusal::Id(*refusal)),
+        AppendReply::Err(AppendError::Id(rejection)) => Some(StreamRejection::Id(*rejection)),
         _ => None,
     };
     match reply {

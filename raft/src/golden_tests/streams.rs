@@ -3,7 +3,7 @@
 use model::cursor::Once;
 use model::cursor::ackset::{self, Chunk, Ranges};
 use model::machine::Write;
-use model::mirror::{MirrorPhase, MirrorRefusal};
+use model::mirror::{MirrorPhase, MirrorRejection};
 use model::named::Named;
 use model::stream::{Account, LedgerCommand, LedgerHead, LedgerKey, LedgerValue};
 use model::stream::{
@@ -101,17 +101,17 @@ fn rules_that_adjust_pending_messages() {
 }
 
 #[test]
-fn refusals_of_a_mirror() {
+fn rejections_of_a_mirror() {
     check("6/mirror-refusals", |golden| {
-        variants!(golden, MirrorRefusal {
-            NotMirror: MirrorRefusal::NotMirror;
-            Used: MirrorRefusal::Used;
-            Fenced: MirrorRefusal::Fenced { epoch: 300 };
-            WrongPhase: MirrorRefusal::WrongPhase(MirrorPhase::Copying), MirrorRefusal::WrongPhase(MirrorPhase::Open),
-                MirrorRefusal::WrongPhase(MirrorPhase::Frozen), MirrorRefusal::WrongPhase(MirrorPhase::Released);
-            WrongEnd: MirrorRefusal::WrongEnd { end: 300 };
-            Misplaced: MirrorRefusal::Misplaced { offset: 300 };
-            Full: MirrorRefusal::Full;
+        variants!(golden, MirrorRejection as MirrorRefusal {
+            NotMirror: MirrorRejection::NotMirror;
+            Used: MirrorRejection::Used;
+            Fenced: MirrorRejection::Fenced { epoch: 300 };
+            WrongPhase: MirrorRejection::WrongPhase(MirrorPhase::Copying), MirrorRejection::WrongPhase(MirrorPhase::Open),
+                MirrorRejection::WrongPhase(MirrorPhase::Frozen), MirrorRejection::WrongPhase(MirrorPhase::Released);
+            WrongEnd: MirrorRejection::WrongEnd { end: 300 };
+            Misplaced: MirrorRejection::Misplaced { offset: 300 };
+            Full: MirrorRejection::Full;
         });
     });
 }

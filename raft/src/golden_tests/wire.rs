@@ -7,7 +7,7 @@ use super::{Golden, at, ballot, check, members, pin, replica, variants};
 use crate::Frame;
 use crate::sleep::rules::SleepAgreement;
 use crate::types::{Entry, EntryPayload, from_payload, log_id, to_payload};
-use crate::wire::{Answer, Append, Call, Candidacy, EntryHead, LogDigest, Refusal, Request, append};
+use crate::wire::{Answer, Append, Call, Candidacy, EntryHead, LogDigest, Rejection, Request, append};
 
 fn append_of(entries: Vec<EntryHead>) -> Append {
     Append {
@@ -57,17 +57,17 @@ fn answers() {
             Transferred: Answer::Transferred;
             NotTransferred: Answer::NotTransferred("it lacks entries".to_owned());
             Snapshot: Answer::Snapshot(ballot());
-            Refused: Answer::Refused(Refusal::Stopped);
+            Refused: Answer::Refused(Rejection::Stopped);
             Asleep: Answer::Asleep;
             Awake: Answer::Awake("its log is another one".to_owned());
             Term: Answer::Term(300);
         });
-        variants!(golden, Refusal {
-            NotOpen: Refusal::NotOpen;
-            OtherReplica: Refusal::OtherReplica(replica(3));
-            Stopped: Refusal::Stopped;
-            Malformed: Refusal::Malformed("entry 9 ends after the frame".to_owned());
-            Asleep: Refusal::Asleep;
+        variants!(golden, Rejection as Refusal {
+            NotOpen: Rejection::NotOpen;
+            OtherReplica: Rejection::OtherReplica(replica(3));
+            Stopped: Rejection::Stopped;
+            Malformed: Rejection::Malformed("entry 9 ends after the frame".to_owned());
+            Asleep: Rejection::Asleep;
         });
     });
 }

@@ -15,7 +15,7 @@ use crate::reserve::Admission;
 use crate::settings::ELECTION_MAX;
 use crate::state_machine::Raft;
 use crate::types::{Ballot, LogId, Snapshot, TypeConfig, snapshot_meta};
-use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
+use crate::wire::{Answer, Call, Candidacy, Rejection, Request};
 use crate::{Error, Frame, Group, Witness};
 
 /// All requests are rejected once a write has run for this long. Otherwise, the heartbeats for a replica that waits for
@@ -35,21 +35,21 @@ impl RaftGroups {
             Ok(request) => return bad(format!("the sender claims to be replica {} of another node", request.from)),
             Err(error) => return bad(error.to_string()),
         };
-        let Some(open) = self.get(group) else { return refuse(Refusal::NotOpen) };
+        let Some(open) = self.get(group) else { return reject(Rejection::NotOpen) };
         if open.replica() != request.to {
-            return refuse(Refusal::OtherReplica(open.replica()));
+            return reject(Rejection::OtherReplica(open.replica()));
         }
         if open.quarantined().is_some() || self.inner.reader.write_delay().running >= HUNG_WRITE_AGE {
-            return refuse(Refusal::Stopped);
+            return reject(Rejection::Stopped);
         }
         if let Call::Append(head) = &request.call
             && let Some(difference) = open.published().compare(head.leader.term, head.digest)
         {
             open.quarantine(&difference);
-            return refuse(Refusal::Stopped);
+            return reject(Rejection::Stopped);
         }
-        if let Err(refusal) = self.wake_on_request(&open, request.from, &request.call) {
-            return refuse(refusal);
+        if let Err(rejection) = self.wake_on_request(&open, request.from, &request.call) {
+            return reject(rejection);
         }
         note_leader_commit(&open, &request.call);
         let raft = open.raft().clone();
@@ -66,7 +66,7 @@ impl RaftGroups {
                 let request = candidacy.into_raft(open.leader_ballot());
                 started(async move { answer(raft.vote(request).await.map(Answer::from)) })
             }
-            Call::PreVote(_) if self.shields_leader(&open, from) => refuse(Refusal::Asleep),
+            Call::PreVote(_) if self.shields_leader(&open, from) => reject(Rejection::Asleep),
             Call::PreVote(candidacy) => {
                 let view = self.view();
                 started(async move {
@@ -81,7 +81,7 @@ impl RaftGroups {
                     Err(error) => Answer::NotTransferred(error.to_string()),
                 }))
             }),
-            Call::Snapshot { .. } if admission.is_none() => refuse(Refusal::Stopped),
+            Call::Snapshot { .. } if admission.is_none() => reject(Rejection::Stopped),
             Call::Snapshot { leader, last, members } => match snapshot_meta(last, &members) {
                 Ok(meta) => started(async move {
                     let _until_installed = admission;
@@ -93,9 +93,9 @@ impl RaftGroups {
             },
             Call::Sleep(agreement) => answered(self.accept_sleep(&open, request.from, agreement)),
             Call::Wake => answered(Answer::Awake(String::new())),
-            Call::Term if open.published().digests().is_quarantine_pending => refuse(Refusal::Stopped),
+            Call::Term if open.published().digests().is_quarantine_pending => reject(Rejection::Stopped),
             Call::Term => {
-                answered(Witness::of(&open).map_or(Answer::Refused(Refusal::Stopped), |it| Answer::Term(it.term)))
+                answered(Witness::of(&open).map_or(Answer::Refused(Rejection::Stopped), |it| Answer::Term(it.term)))
             }
         }
     }
@@ -139,15 +139,15 @@ async fn append(
         request.entries.clear();
     }
     answer(raft.append_entries(request).await.map(|result| match result {
-        Ok(_) if admission.is_none() => Answer::Refused(Refusal::Stopped),
+        Ok(_) if admission.is_none() => Answer::Refused(Rejection::Stopped),
         Ok(_) => Answer::Appended,
         Err(AppendError::Conflict { .. }) => Answer::Conflict,
         Err(AppendError::HigherVote(vote)) => Answer::HigherVote(Ballot::from(&vote)),
     }))
 }
 
-fn refuse(refusal: Refusal) -> BoxFuture<'static, Result<Frame, Error>> {
-    answered(Answer::Refused(refusal))
+fn reject(rejection: Rejection) -> BoxFuture<'static, Result<Frame, Error>> {
+    answered(Answer::Refused(rejection))
 }
 
 fn answered(answer: Answer) -> BoxFuture<'static, Result<Frame, Error>> {
@@ -157,7 +157,7 @@ fn answered(answer: Answer) -> BoxFuture<'static, Result<Frame, Error>> {
 fn answer<E: std::fmt::Display>(result: Result<Answer, E>) -> Result<Frame, Error> {
     let answer = result.unwrap_or_else(|error| {
         tracing::debug!(%error, "received a request for a stopped Raft group");
-        Answer::Refused(Refusal::Stopped)
+        Answer::Refused(Rejection::Stopped)
     });
     Ok(answer.to_frame())
 }

@@ -1,6 +1,6 @@
 //! Puts the idle partitions of a node to sleep and wakes them.
 //! A sleeping replica wakes on an entry, a request of an awake leader, or a vote request after its leader is gone.
-//! Invariant: a sleeping replica that refuses a vote wakes its leader, whose heartbeats end the campaign.
+//! Invariant: a sleeping replica that rejects a vote wakes its leader, whose heartbeats end the campaign.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::RaftGroups;
 use crate::settings::RPC_DEADLINE;
 use crate::sleep::rules::{self, ClusterView, Member, SleepAgreement, Watched};
 use crate::sleep::state::SleepCheck;
-use crate::wire::{Answer, Append, Call, Refusal, Request};
+use crate::wire::{Answer, Append, Call, Rejection, Request};
 use crate::{Group, Kind, Lane};
 
 /// The leader's pause between stopping its timers and offering sleep. A heartbeat still in flight would wake a follower
@@ -155,9 +155,9 @@ impl RaftGroups {
         }
     }
 
-    /// Runs before each peer request. A sleeping replica wakes, stays asleep, or refuses a vote because its leader is
+    /// Runs before each peer request. A sleeping replica wakes, stays asleep, or rejects a vote because its leader is
     /// alive.
-    pub(super) fn wake_on_request(&self, group: &Group, from: ReplicaId, call: &Call) -> Result<(), Refusal> {
+    pub(super) fn wake_on_request(&self, group: &Group, from: ReplicaId, call: &Call) -> Result<(), Rejection> {
         if let Call::Append(Append { entries, .. }) = call
             && let Some(last) = entries.last()
         {
@@ -176,7 +176,7 @@ impl RaftGroups {
                 let lives = || self.view().leads(agreement.leader.node(), group.id()) == Some(agreement.term);
                 if !candidacy.transfer && from != agreement.leader && (leads || lives()) {
                     self.wake_leader(group, agreement);
-                    return Err(Refusal::Asleep);
+                    return Err(Rejection::Asleep);
                 }
                 if matches!(call, Call::Vote(_)) {
                     group.start_timers();

@@ -17,7 +17,7 @@ use crate::state_machine::Raft;
 use crate::types::Position;
 
 /// A woken leader stays awake at least this long. That allows a round of heartbeats, and prevents a hot loop when a
-/// follower refuses to sleep.
+/// follower rejects to sleep.
 const AWAKE_MIN: Duration = Duration::from_millis(500);
 /// The idle time after which a leader sleeps if it had no proposal in its term.
 const UNUSED: Duration = Duration::from_millis(200);
@@ -195,7 +195,7 @@ impl SleepState {
         inner.switch_timers(raft);
     }
 
-    /// Records an election win. openraft refuses proposals until a quorum has also answered an append.
+    /// Records an election win. openraft rejects proposals until a quorum has also answered an append.
     pub(crate) fn note_elected(&self) {
         self.inner.lock().stale = true;
     }

@@ -184,14 +184,14 @@ async fn a_command_above_the_level_enters_no_log_and_its_neighbours_do() {
     let leader = cluster.group(cluster.leader().await);
     let change = TopologyChange::AddVhostAs(Default::default());
     let of_level_3 = command(&Command::Topology(Box::new(TopologyCommand { vhost: "shop".to_owned(), change })));
-    let refusal = Err(ProposeError::Level(LevelTooLow { needed: Level::V3 }));
+    let rejection = Err(ProposeError::Level(LevelTooLow { needed: Level::V3 }));
 
     cluster.nodes[&1].raise_level(2);
     let mixed = vec![of_level_3.clone(), command(&register(1)), of_level_3.clone(), command(&allocate())];
     let results = leader.propose(mixed).await;
-    assert_eq!([&results[0], &results[2]], [&refusal; 2]);
+    assert_eq!([&results[0], &results[2]], [&rejection; 2]);
     assert_eq!(results[1].as_ref().unwrap().index + 1, results[3].as_ref().unwrap().index);
-    assert_eq!(leader.propose(vec![of_level_3.clone()]).await, [refusal]);
+    assert_eq!(leader.propose(vec![of_level_3.clone()]).await, [rejection]);
     assert!(leader.image().unwrap().topology.vhost("shop").is_none());
 
     cluster.nodes[&1].raise_level(3);

@@ -165,7 +165,7 @@ async fn only_new_replicas_of_revision_one_found_a_group() {
     assert_eq!(twice, Error::AlreadyOpen(GROUP));
 }
 
-/// A node that lost its disk must come back under a new replica id: it refuses requests for the old id.
+/// A node that lost its disk must come back under a new replica id: it rejects requests for the old id.
 #[tokio::test(start_paused = true)]
 async fn a_replica_does_not_answer_for_another_id() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;

@@ -148,7 +148,7 @@ async fn a_leader_goes_on_whose_checkpoint_is_asked_for_before_it_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_was_down_across_a_purge_gets_a_checkpoint_and_refuses_the_same_retries() {
+async fn a_follower_that_was_down_across_a_purge_gets_a_checkpoint_and_rejects_the_same_retries() {
     let (mut cluster, leader) = cluster().await;
     let group = cluster.group(leader);
     fill(&group, 0..20).await;

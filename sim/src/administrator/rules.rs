@@ -98,7 +98,7 @@ pub fn allowing(user: Password, operation: Operation, kind: Kind, name: &str) ->
     Acl { kind, is_prefix: false, name: name.to_owned(), principal, host: ANY.to_owned(), operation, is_deny: false }
 }
 
-/// The removal of what is absent is refused, which leaves the rest of the command as it is.
+/// The removal of what is absent is rejected, which leaves the rest of the command as it is.
 async fn set(
     handles: NodeHandles,
     rules: Rules,

@@ -1,4 +1,4 @@
-//! L9: nobody who may is refused for good. No node refuses what the rules that it has applied allow, and after healing
+//! L9: nobody who may is rejected for good. No node rejects what the rules that it has applied allow, and after healing
 //! the closed cluster admits every act of the tenant, whose last rules allow them all.
 
 use model::controller::security::Authorization;
@@ -30,7 +30,7 @@ mod tests {
     use crate::history::rights::{Act, Applied, Rules};
 
     #[test]
-    fn a_refusal_and_a_lasting_silence_are_seen() {
+    fn a_rejection_and_a_lasting_silence_are_seen() {
         let mut history = History::default();
         history.logins.rights.has_queue = true;
         history.logins.rights.applied.insert(1, vec![Applied { at: heal_time(), changes: 1, rules: Rules::GENEROUS }]);

@@ -1,5 +1,5 @@
 //! S8: a committed offset is a register that only the partition's owner writes. A read returns the newest commit that
-//! took effect before it, or one in flight; never a refused commit, an older one, or none (Jepsen on Bufstream:
+//! took effect before it, or one in flight; never a rejected commit, an older one, or none (Jepsen on Bufstream:
 //! spurious zero offsets). Commits are ordered by generation, then by the incarnation of a static member, then by time.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! S7: zombies cannot commit. A member's commit is refused once any member has learned of a later generation, or a new
+//! S7: zombies cannot commit. A member's commit is rejected once any member has learned of a later generation, or a new
 //! incarnation of the same static member has joined. Generations only rise. (KIP-62, KIP-345; ILLEGAL_GENERATION and
 //! FENCED_INSTANCE_ID.)
 

@@ -1,5 +1,5 @@
 //! S21: a confirmed entry is stored once and stays until a limit or a removal deletes it, though gateways resend it and
-//! clients do with IDMP. An entry whose id was refused is not stored, and a dead entry has one dead letter.
+//! clients do with IDMP. An entry whose id was rejected is not stored, and a dead entry has one dead letter.
 //! A client's repeat, and a resend whose first copy is deleted, are known by a key that expires. They may be stored
 //! again only once half of the clocks are wrong.
 

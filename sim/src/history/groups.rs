@@ -66,7 +66,7 @@ pub struct Hold {
 pub enum Outcome {
     /// The commit was acknowledged.
     Done,
-    /// The commit was refused and never takes effect.
+    /// The commit was rejected and never takes effect.
     Refused,
     /// The commit may have taken effect, or still may.
     Unknown,

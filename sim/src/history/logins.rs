@@ -27,7 +27,7 @@ pub struct Life {
     pub doubted: Option<Duration>,
     /// A version of the image that has such a change, once one is confirmed.
     pub revoked: Option<u64>,
-    /// Since when each node must refuse the credential.
+    /// Since when each node must reject the credential.
     pub void: BTreeMap<u32, Duration>,
 }
 
@@ -36,7 +36,7 @@ pub enum Outcome {
     Served,
     /// The node said that the name or the password is wrong, which clients take for final.
     Wrong,
-    /// Any other refusal, or no answer.
+    /// Any other rejection, or no answer.
     Unserved,
 }
 
@@ -64,7 +64,7 @@ impl Logins {
         self.lives.entry(credential).or_default()
     }
 
-    /// Whether the attempt began when its node had to refuse it.
+    /// Whether the attempt began when its node had to reject it.
     pub fn is_stranger(&self, attempt: &Attempt) -> bool {
         let void = self.lives.get(&attempt.credential).and_then(|life| life.void.get(&attempt.node));
         attempt.credential == Credential::ForeignSecret || void.is_some_and(|void| *void <= attempt.from)

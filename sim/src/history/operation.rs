@@ -14,7 +14,7 @@ pub enum Kind {
     Invoke,
     /// The operation took effect.
     Ok,
-    /// The operation was refused and never takes effect.
+    /// The operation was rejected and never takes effect.
     Fail,
     /// The operation may have taken effect, or still may.
     Info,

@@ -71,7 +71,7 @@ pub struct Applied {
     pub rules: Rules,
 }
 
-/// A node has admitted an act or refused it, at some time between `from` and `until`.
+/// A node has admitted an act or rejected it, at some time between `from` and `until`.
 #[derive(Clone, Copy, Debug)]
 pub struct Decision {
     pub act: Act,

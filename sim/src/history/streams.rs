@@ -25,7 +25,7 @@ pub struct Entry {
     /// When it was first sent.
     pub sent: Duration,
     pub confirmed: Option<Duration>,
-    /// When its chosen id was refused.
+    /// When its chosen id was rejected.
     pub refused: Option<Duration>,
     /// When a client first asked to remove it.
     pub removed: Option<Duration>,

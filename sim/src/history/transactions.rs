@@ -32,7 +32,7 @@ pub struct Transaction {
     /// The transactional id.
     pub id: String,
     pub records: Vec<Record>,
-    /// When its producer asked for the commit. `None` also if the producer was fenced by then, or refused at once.
+    /// When its producer asked for the commit. `None` also if the producer was fenced by then, or rejected at once.
     pub may_commit: Option<Duration>,
     pub committed: Option<Proof>,
 }

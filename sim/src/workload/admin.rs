@@ -160,7 +160,7 @@ impl Admin {
                 self.process.ok(action);
                 false
             }
-            Ok(code) if is_refusal(code) => {
+            Ok(code) if is_rejection(code) => {
                 self.process.fail(action, code);
                 false
             }
@@ -204,9 +204,9 @@ impl Admin {
 }
 
 /// Whether an error code means that the request never takes effect.
-fn is_refusal(code: i16) -> bool {
-    let refusals = [ErrorCode::TopicAlreadyExists, ErrorCode::UnknownTopicOrPartition, ErrorCode::InvalidPartitions];
-    refusals.map(|refusal| refusal as i16).contains(&code)
+fn is_rejection(code: i16) -> bool {
+    let rejections = [ErrorCode::TopicAlreadyExists, ErrorCode::UnknownTopicOrPartition, ErrorCode::InvalidPartitions];
+    rejections.map(|rejection| rejection as i16).contains(&code)
 }
 
 /// Sends the request for `action`, and returns the error code.

@@ -28,7 +28,7 @@ impl Process {
         self.record(Kind::Ok, action, None);
     }
 
-    /// Records that the operation was refused.
+    /// Records that the operation was rejected.
     pub fn fail(&self, action: Action, error: impl ToString) {
         self.record(Kind::Fail, action, Some(error.to_string()));
     }

@@ -26,7 +26,7 @@ const BATCH_RECORDS_MAX: u64 = 5;
 /// Kafka's `max.in.flight.requests.per.connection` of an idempotent producer.
 const IN_FLIGHT: u64 = 5;
 
-/// A slower refusal means that the leader was deposed or lost its quorum while the batch waited.
+/// A slower rejection means that the leader was deposed or lost its quorum while the batch waited.
 const WAITED: Duration = Duration::from_millis(300);
 /// Pause between two windows of one producer.
 const PAUSES: u32 = 4;
@@ -164,7 +164,7 @@ impl Producer {
     }
 
     /// A round begins with the first unacknowledged batch. So a sequence error means that the cluster forgot a batch,
-    /// or judged one behind another that it refused; the next epoch may then double records.
+    /// or judged one behind another that it rejected; the next epoch may then double records.
     fn refused(&self, partition: Partition, code: i16, waited: Duration) {
         let mut history = self.history.borrow_mut();
         history.count("produces refused");

@@ -14,7 +14,7 @@ use wire::amqp::method::queue;
 use super::probes::pipelined::note_confirm;
 use super::probes::{confirming, delivery, publish};
 use super::queues::client::{Connection, short};
-use super::transactions::session::{Protocol, Refusal, Session};
+use super::transactions::session::{Protocol, Rejection, Session};
 use super::{SharedHistory, admin, now};
 use crate::history::transactions::Record;
 use crate::plan::{NODES, ORDERS, SHIPMENTS};
@@ -128,7 +128,7 @@ async fn declare_existing(node: u32) -> anyhow::Result<Duration> {
 }
 
 /// The mean time of transactions in a row. The producer waits for the response to each request.
-async fn transactions(protocol: Protocol, offsets: Offsets, history: SharedHistory) -> Result<Duration, Refusal> {
+async fn transactions(protocol: Protocol, offsets: Offsets, history: SharedHistory) -> Result<Duration, Rejection> {
     let mut session = Session::new(TRANSACTIONAL_ID.to_owned(), protocol, history.clone());
     session.init().await;
 

@@ -64,7 +64,7 @@ impl World {
         }
         self.tell(format!("nodes {older:?} are put back to old copies"));
 
-        // With lower sync positions the copies would be refused as merely old.
+        // With lower sync positions the copies would be rejected as merely old.
         self.serve(&older)?;
         self.wait_until("the copies pass their originals", |world| {
             reached.iter().all(|(node, reached)| world.disks.synced(*node) > *reached)

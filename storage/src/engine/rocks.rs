@@ -382,7 +382,7 @@ impl Engine for RocksEngine {
             drop(self);
         });
         if let Err(error) = started {
-            // The committer was dropped with the closure, so every write is refused.
+            // The committer was dropped with the closure, so every write is rejected.
             tracing::error!(%error, "cannot start the storage writer thread");
         }
     }

@@ -20,7 +20,7 @@ fn out(line: &str) -> String {
 
 /// The line fails with these words. Returns all of its error.
 #[track_caller]
-fn refuses(line: &str, words: &str) -> String {
+fn rejects(line: &str, words: &str) -> String {
     let output = flotilla(&Vec::from_iter(line.split(' ')), "");
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && error.contains(words), "{line}: {error}");
@@ -46,8 +46,8 @@ fn every_signal_shows_the_age_of_the_archive_and_misses_its_archiver() {
 
     assert!(is_silent());
     assert_eq!(out(&format!("--admin {admin} archive status")), "archive  off\n");
-    refuses(&format!("archive now --admin {admin}"), "`flotilla archive on`");
-    refuses(&format!("archive on --every 9s --admin {admin}"), "from 10s");
+    rejects(&format!("archive now --admin {admin}"), "`flotilla archive on`");
+    rejects(&format!("archive on --every 9s --admin {admin}"), "from 10s");
 
     out(&format!("archive on --every 1h --admin {admin}"));
     within(WAIT_TIMEOUT, "a point is stored", || {
@@ -63,7 +63,7 @@ fn every_signal_shows_the_age_of_the_archive_and_misses_its_archiver() {
     let advice = "no running node has an archive location. Start a node that has the setting `archive.to`";
     assert!(health().contains(advice), "{}", health());
     assert!(page("/v1/findings").contains("archive_stale") && page("/").contains("The archive is "));
-    refuses(&format!("archive now --admin {admin}"), "set archive.to");
+    rejects(&format!("archive now --admin {admin}"), "set archive.to");
 
     within(WAIT_TIMEOUT, "the archive is off", || {
         flotilla(&["archive", "off", "--admin", &admin.to_string()], "").status.success()
@@ -101,22 +101,22 @@ fn ten_thousand_points_fit_a_screen() {
     assert!(out(&format!("archive ls {place} --all")).lines().count() > 10_000);
     let report: Value = out(&format!("archive ls {place} -o json")).parse().unwrap();
     assert_eq!(report["generations"][0]["points"].as_array().unwrap().len(), 10_000);
-    refuses(&format!("archive ls {place} --at 2025-12-31"), "2026-01-01T00:01:00.250Z");
-    refuses(&format!("archive ls {place} --cluster -other"), "shop");
+    rejects(&format!("archive ls {place} --at 2025-12-31"), "2026-01-01T00:01:00.250Z");
+    rejects(&format!("archive ls {place} --cluster -other"), "shop");
 }
 
 #[test]
 fn a_reader_is_told_what_to_do_and_never_shown_a_password() {
     let folder = TempDir::new().unwrap();
     let empty = folder.path().display();
-    refuses(&format!("archive ls {empty}"), "exact location in the nodes' archive.to");
-    refuses(&format!("archive verify {empty} --at yesterday"), "such as 2h");
+    rejects(&format!("archive ls {empty}"), "exact location in the nodes' archive.to");
+    rejects(&format!("archive verify {empty} --at yesterday"), "such as 2h");
 
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let store = silent.local_addr().unwrap();
     for (in_place, in_endpoint) in [("", ""), ("me:swordfish@", ""), ("", "me:swordfish@")] {
         let line = format!("archive ls s3://{in_place}bucket --endpoint http://{in_endpoint}{store}");
-        let error = refuses(&line, "--credentials-file");
+        let error = rejects(&line, "--credentials-file");
         assert!(!error.contains("swordfish"), "{error}");
     }
 

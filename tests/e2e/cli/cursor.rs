@@ -46,13 +46,13 @@ fn a_cursor_is_created_moved_and_removed_through_any_node() {
     sh.out("flotilla topic create orders -p 2; seq 30 | flotilla topic produce orders -p 1");
     sh.awaits("flotilla leader transfer orders 1 --to 2", "node 2 leads");
 
-    sh.refuses("flotilla cursor create orders billing", "topic orders has 2 partitions");
-    sh.refuses("flotilla cursor create orders billing -p 2", "orders has no partition 2");
-    sh.refuses("flotilla cursor create absent billing", "stream or topic absent does not exist");
-    sh.refuses("flotilla cursor create orders billing -p 1 --from 31", "past the end");
-    sh.refuses("flotilla cursor create orders $(seq -s '' 400) -p 1", "must be 1 to 1024 bytes");
+    sh.rejects("flotilla cursor create orders billing", "topic orders has 2 partitions");
+    sh.rejects("flotilla cursor create orders billing -p 2", "orders has no partition 2");
+    sh.rejects("flotilla cursor create absent billing", "stream or topic absent does not exist");
+    sh.rejects("flotilla cursor create orders billing -p 1 --from 31", "past the end");
+    sh.rejects("flotilla cursor create orders $(seq -s '' 400) -p 1", "must be 1 to 1024 bytes");
     sh.says("flotilla cursor create orders billing -p 1 --from 10", "at offset 10, with 20 unread messages");
-    sh.refuses("flotilla cursor create orders billing -p 1", "already exists");
+    sh.rejects("flotilla cursor create orders billing -p 1", "already exists");
     sh.says("flotilla cursor create orders 'a/b?' -p 1 --from latest", "at offset 30, with 0 unread messages");
 
     sh.awaits("flotilla cursor ls orders | tr -s ' '", "\norders 1 a/b? 0 0 0.0 0 0 0 -\norders 1 billing 20 0 ");
@@ -66,20 +66,20 @@ fn a_cursor_is_created_moved_and_removed_through_any_node() {
     sh.says("flotilla cursor seek orders billing -p 1 --to latest --dry-run", "would skip 20 unread messages");
     assert_eq!(parsed(&sh, "seek orders billing -p 1 --to 25"), moved(25, 20, 5));
     assert_eq!(parsed(&sh, "seek orders billing -p 1 --to 1h"), moved(0, 5, 30));
-    sh.refuses("flotilla cursor seek orders billing -p 1 --to -5", "negative offsets are not supported");
-    sh.refuses("flotilla cursor seek orders absent -p 1 --to 0", "orders has no cursor \"absent\"");
+    sh.rejects("flotilla cursor seek orders billing -p 1 --to -5", "negative offsets are not supported");
+    sh.rejects("flotilla cursor seek orders absent -p 1 --to 0", "orders has no cursor \"absent\"");
 
     let set = |rules: &str| format!("flotilla cursor set orders billing -p 1 {rules}");
     sh.says(&set("pins=true dead.letter.topic=failed"), "warning: there is no topic \"failed\" yet");
-    sh.refuses(&set("pins= delivery.limit=0"), "a positive integer");
-    sh.refuses(&set("colour=red"), "unknown cursor setting colour");
-    sh.refuses(&set("dead.letter.topic=orders"), "a topic that is not the cursor's own");
-    sh.refuses(&set("dead.letter.topic='a b'"), "the name of a topic that is not");
+    sh.rejects(&set("pins= delivery.limit=0"), "a positive integer");
+    sh.rejects(&set("colour=red"), "unknown cursor setting colour");
+    sh.rejects(&set("dead.letter.topic=orders"), "a topic that is not the cursor's own");
+    sh.rejects(&set("dead.letter.topic='a b'"), "the name of a topic that is not");
     sh.says(&set("dead.letter.topic= delivery.limit=3"), "rules of billing: delivery.limit=3 pins=true\n");
 
     sh.says("flotilla cursor rm orders 'a/b?' -p 1 --dry-run", "would delete a/b?");
     sh.says("flotilla cursor rm orders 'a/b?' -p 1", "deleted a/b?");
-    sh.refuses("flotilla cursor describe orders 'a/b?' -p 1", "orders has no cursor");
+    sh.rejects("flotilla cursor describe orders 'a/b?' -p 1", "orders has no cursor");
 
     // The node that is left takes itself for the leader, and knows the last figures.
     sh.awaits("flotilla leader transfer orders 1 --to 1", "node 1 leads");
@@ -88,7 +88,7 @@ fn a_cursor_is_created_moved_and_removed_through_any_node() {
     sh.cluster.kill(3);
     sh.awaits("flotilla cursor ls | tr -s ' '", "\norders 1 billing ? ? ? ? ? ? delivery.limit=3 pins=true\n");
     sh.says("flotilla cursor ls || echo exit $?", "of 2 partitions; see `flotilla cluster health`\nexit 3");
-    sh.refuses("flotilla cursor describe orders billing -p 1", "is unavailable");
+    sh.rejects("flotilla cursor describe orders billing -p 1", "is unavailable");
     assert!(!page(&sh, 0, "/metrics").contains("cursor=\"billing\""));
     assert!(page(&sh, 0, "/console/cursors").contains("Cursors may be missing"));
     sh.cluster.stop();

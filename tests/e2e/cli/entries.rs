@@ -67,7 +67,7 @@ fn each_kind_of_stream_is_named_and_shown_in_the_words_of_its_clients() {
     sh.says("flotilla queue peek orders | grep ^1-1", "item=book count=2");
     sh.says("flotilla queue peek orders -o json", "\"id\": \"1-1\"");
     sh.awaits("flotilla queue describe orders | tr -s ' '", "GROUP UNREAD PENDING DEAD\npackers 0 1 0");
-    sh.refuses("flotilla queue peek orders --key a", "filtering by subject or key is not supported");
+    sh.rejects("flotilla queue peek orders --key a", "filtering by subject or key is not supported");
     assert_eq!(paged(&sh, "orders", ""), ["- 1-1 -"]);
     for page in ["queue?queue=orders", "records?topic=orders", "records?topic=orders&header=item"] {
         let html = get(&sh, &format!("/console/{page}"));

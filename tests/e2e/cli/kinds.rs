@@ -51,7 +51,7 @@ fn an_operator_deletes_every_kind_and_is_told_which() {
     let errors = |line: &str| sh.out(&format!("flotilla {line} 2>&1 >/dev/null"));
     assert_eq!(errors("cursor rm KV_limits watch"), "watch is a JetStream consumer\n");
     assert_eq!(errors("cursor rm jobs crew"), "");
-    sh.refuses(
+    sh.rejects(
         "flotilla queue trim KV_limits",
         "a bucket has no queue history to trim: set its limits with a NATS client",
     );

@@ -30,7 +30,7 @@ fn quotas_are_set_listed_and_removed() {
         ("--for-user ann --ip ::1 connection_creation_rate=1", "must apply to exactly one of"),
         ("--vhost gone max-queues=1", "no virtual host 'gone'"),
     ] {
-        sh.refuses(&format!("flotilla quota set {words}"), why);
+        sh.rejects(&format!("flotilla quota set {words}"), why);
     }
     sh.says("flotilla quota rm --for-user ann", "warning: there is no such quota");
     assert_eq!(listed(), expected);

@@ -28,14 +28,14 @@ fn input_is_read_as_it_was_meant() {
     let json: serde_json::Value = sh.out("flotilla topic consume t -e -o -1 -o json").parse().expect("JSON");
     assert_eq!([&json["value"], &json["value_encoding"]], ["//4NCgoACg==", "base64"]);
 
-    sh.refuses("flotilla topic produce t 'hi there'", "echo 'hi there' | flotilla topic produce t");
-    sh.refuses(r"printf 'a\rb\r' | flotilla topic produce t", r"use -D '\r'");
-    sh.refuses("flotilla topic produce t -p 4", "has no partition 4");
+    sh.rejects("flotilla topic produce t 'hi there'", "echo 'hi there' | flotilla topic produce t");
+    sh.rejects(r"printf 'a\rb\r' | flotilla topic produce t", r"use -D '\r'");
+    sh.rejects("flotilla topic produce t -p 4", "has no partition 4");
     sh.says("seq 500 | flotilla topic produce t", "500 records");
-    // The broker refuses the first size, the command the second.
+    // The broker rejects the first size, the command the second.
     for size in [990, 2_000] {
         let produce = format!(r"printf '{size}\n%0{size}d\nthird\n' 0 | flotilla topic produce t");
-        sh.refuses(&produce, "line 2 is too large for topic t, whose max.message.bytes is 1000");
+        sh.rejects(&produce, "line 2 is too large for topic t, whose max.message.bytes is 1000");
         assert_eq!(last(1), format!("NULL={size} "));
     }
 
@@ -72,8 +72,8 @@ fn kcats_options_do_what_they_do_in_kcat() {
     assert_eq!(sh.out("flotilla topic consume t -s 2 --until 4 -f %o"), "23");
     assert_eq!(sh.out("flotilla topic consume t -s 1h -e -f %o"), "012345");
     assert_eq!(sh.out("flotilla topic consume t -o end -e; flotilla topic consume t -o e@1700000000000"), "");
-    sh.refuses("flotilla topic consume t -e -f %q", "unknown placeholder %q");
-    sh.refuses("flotilla topic ls -o beginning", "possible values: table, json");
+    sh.rejects("flotilla topic consume t -e -f %q", "unknown placeholder %q");
+    sh.rejects("flotilla topic ls -o beginning", "possible values: table, json");
     sh.cluster.stop();
 }
 
@@ -83,7 +83,7 @@ fn a_group_commits_what_is_printed_and_shares_with_other_clients() {
     sh.out("flotilla cluster config set group.initial.rebalance.delay.ms=0");
     sh.out("flotilla topic create t -p 2; seq 5 | flotilla topic produce t -p 0");
     assert_eq!(sh.out("flotilla topic consume t -G mine -n 2"), "1\n2\n");
-    sh.refuses("flotilla topic consume t -G mine -e > /dev/full", "No space left");
+    sh.rejects("flotilla topic consume t -G mine -e > /dev/full", "No space left");
     assert_eq!(sh.out("flotilla topic consume t -G mine -e"), "3\n4\n5\n");
     sh.says("flotilla group describe mine", "0 members, lag 0");
 
@@ -95,12 +95,12 @@ fn a_group_commits_what_is_printed_and_shares_with_other_clients() {
     let (_, metrics) = http::ask(admin, "/metrics");
     assert!(metrics.contains("lag_records{group=\"stuck\",topic=\"t\",partition=\"0\"} 5\n"), "{metrics}");
     for verb in ["reset stuck -t t --to 0 --dry-run", "delete stuck"] {
-        sh.refuses(&format!("flotilla group {verb}"), "stuck has 1 member (rdkafka at /127.0.0.1): stop it first");
+        sh.rejects(&format!("flotilla group {verb}"), "stuck has 1 member (rdkafka at /127.0.0.1): stop it first");
     }
 
     let ours = Program::start(&mut sh.command("exec flotilla topic consume t -G stuck"));
     sh.awaits("flotilla group describe stuck | grep -o 'flotilla-\\|rdkafka-' | sort", "flotilla-\nrdkafka-\n");
-    sh.refuses("flotilla group rm stuck", "stuck has 2 members");
+    sh.rejects("flotilla group rm stuck", "stuck has 2 members");
     drop((ours, kcat));
     sh.cluster.stop();
 }

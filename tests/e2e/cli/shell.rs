@@ -47,7 +47,7 @@ impl Shell {
 
     /// The line fails with these words.
     #[track_caller]
-    pub fn refuses(&self, line: &str, words: &str) {
+    pub fn rejects(&self, line: &str, words: &str) {
         let output = feed(&mut self.command(line), "");
         assert!(
             !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(words),

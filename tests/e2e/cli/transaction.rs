@@ -53,8 +53,8 @@ fn the_tools_read_around_transactions_and_abort_one() {
     records_are_labelled(&sh);
     the_open_transaction_is_named(&sh);
 
-    sh.refuses("flotilla transaction abort nobody", "the transactional id does not exist");
-    sh.refuses("flotilla transaction abort till-1", "no transaction is open");
+    sh.rejects("flotilla transaction abort nobody", "the transactional id does not exist");
+    sh.rejects("flotilla transaction abort till-1", "no transaction is open");
     sh.says("flotilla transaction abort till/2 --dry-run", "would abort the transaction of till/2 in 2 partitions");
     sh.says("flotilla transaction describe till/2", "Ongoing");
     sh.says("flotilla transaction abort till/2", "aborted the transaction of till/2");
@@ -116,7 +116,7 @@ fn the_open_transaction_is_named(sh: &Shell) {
     );
     sh.says("flotilla transaction ls --all", "till-1  CompleteAbort");
     sh.says("flotilla transaction describe till/2", "orders-0");
-    sh.refuses("flotilla transaction describe nobody", "there is no transactional id \"nobody\"");
+    sh.rejects("flotilla transaction describe nobody", "there is no transactional id \"nobody\"");
     assert_eq!(sh.out("flotilla --complete transaction abort"), "till/2\n");
 
     sh.says("flotilla queue describe jobs", "transaction till/2 has blocked the consumers of queue jobs at offset 0");

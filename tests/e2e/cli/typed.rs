@@ -10,11 +10,11 @@ fn a_slip_is_refused_and_what_is_understood_is_said() {
     sh.says("flotilla policy set p ^none expires=1w; flotilla policy list | grep none", " expires=604800000");
     sh.says("flotilla topic alter jobs -c retention.ms=3d", "retention.ms=259200000 (3 days)");
     sh.says("flotilla topic describe jobs", " 259200000 ");
-    sh.refuses("flotilla topic create t --set retention.ms=1M", "could mean minutes or months");
-    sh.refuses("flotilla queue declare q -a message-ttl=60000", "did you mean x-message-ttl?");
-    sh.refuses("flotilla queue declare q -a x-max-lenght=5", "did you mean x-max-length?");
-    sh.refuses("flotilla exchange declare e -a alternate_exchange=x", "did you mean alternate-exchange?");
-    sh.refuses("flotilla policy set p . x-max-length=5", "did you mean max-length?");
+    sh.rejects("flotilla topic create t --set retention.ms=1M", "could mean minutes or months");
+    sh.rejects("flotilla queue declare q -a message-ttl=60000", "did you mean x-message-ttl?");
+    sh.rejects("flotilla queue declare q -a x-max-lenght=5", "did you mean x-max-length?");
+    sh.rejects("flotilla exchange declare e -a alternate_exchange=x", "did you mean alternate-exchange?");
+    sh.rejects("flotilla policy set p . x-max-length=5", "did you mean max-length?");
     sh.says("flotilla queue declare q -a team=billing", "team has no effect");
 
     sh.out("seq 9 | flotilla topic produce jobs");
@@ -23,8 +23,8 @@ fn a_slip_is_refused_and_what_is_understood_is_said() {
     {
         sh.out(&format!("{command} 9"));
         sh.says(&format!("{command} @1700000000"), " 2023-11-14T22:13:20Z");
-        sh.refuses(&format!("{command} 10"), "offset 10 is past the end");
-        sh.refuses(&format!("{command} 1797944527783"), "did you mean @1797944527783, the time 2026-12-22T13:02:07Z?");
+        sh.rejects(&format!("{command} 10"), "offset 10 is past the end");
+        sh.rejects(&format!("{command} 1797944527783"), "did you mean @1797944527783, the time 2026-12-22T13:02:07Z?");
     }
     sh.awaits("flotilla queue status jobs", "9 ready");
     sh.says("flotilla group status g", "lag 9");
@@ -85,7 +85,7 @@ fn what_is_skipped_or_dropped_is_counted_on_standard_error() {
 fn replicas_come_and_go_and_every_node_finds_a_group() {
     let sh = Shell::start(3);
     sh.out("flotilla topic create t -p 2 --replication-factor 1; seq 3 | flotilla topic produce t -p 0");
-    sh.refuses("flotilla topic alter t -r 4", "4 replicas need 4 nodes");
+    sh.rejects("flotilla topic alter t -r 4", "4 replicas need 4 nodes");
     for replicas in [3, 2] {
         // A node of a busy machine may count as down for a moment.
         sh.awaits(&format!("flotilla topic alter t --replication {replicas} --wait"), "altered t");
@@ -96,7 +96,7 @@ fn replicas_come_and_go_and_every_node_finds_a_group() {
     for node in &sh.cluster.nodes {
         sh.awaits(&format!("flotilla group describe 'a/b c' --admin {}", node.admin), "lag 2");
     }
-    sh.refuses("flotilla group describe a", "there is no group \"a\"");
+    sh.rejects("flotilla group describe a", "there is no group \"a\"");
     sh.cluster.stop();
 }
 

@@ -1,4 +1,4 @@
-//! Backups under load are restored beside the copied cluster; interrupted and damaged ones are refused.
+//! Backups under load are restored beside the copied cluster; interrupted and damaged ones are rejected.
 //! tests/fixtures shows that a backup holds every kind of stored thing.
 
 mod partial;

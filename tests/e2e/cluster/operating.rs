@@ -15,7 +15,7 @@ const SETTINGS: [&str; 1] = ["raft.catch_up_bytes_per_second=4MiB"];
 /// Between the bursts of a producer.
 const REST: Duration = Duration::from_millis(200);
 const READY_WITHIN: Duration = Duration::from_secs(40);
-/// Allows for retries: a command that takes a replica from a partition is refused while another replica lags.
+/// Allows for retries: a command that takes a replica from a partition is rejected while another replica lags.
 const DONE_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
@@ -65,7 +65,7 @@ pub fn said(servers: &Servers, node: u32, arguments: &[&str]) -> String {
     told(servers, node, arguments).unwrap_or_else(|failed| panic!("{failed}"))
 }
 
-/// Runs a CLI command that may be refused for a while.
+/// Runs a CLI command that may be rejected for a while.
 fn told(servers: &Servers, node: u32, arguments: &[&str]) -> Result<String, String> {
     let admin = servers.nodes.iter().find(|server| server.id == node).expect("a node").admin().to_string();
     let output = Command::new(binary()).args(arguments).args(["--admin", &admin]).output().expect("the CLI runs");

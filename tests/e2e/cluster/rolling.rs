@@ -152,7 +152,7 @@ impl PreStop {
         Self { id, folder, child: command.spawn().expect("the hook starts") }
     }
 
-    /// The hook looks for its Service only after a refusal.
+    /// The hook looks for its Service only after a rejection.
     fn was_refused(&self) -> bool {
         self.folder.join("nslookup.ran").exists()
     }

@@ -1,5 +1,5 @@
-//! A cluster grows from one node to five and shrinks back to one, by the commands that its refusals name. At each size
-//! topics, queues and consumer groups work, and no record is lost.
+//! A cluster grows from one node to five and shrinks back to one, by the commands that its rejections name. At each
+//! size topics, queues and consumer groups work, and no record is lost.
 
 use std::process::Command;
 use std::time::Duration;
@@ -77,7 +77,7 @@ fn works(servers: &Servers, written: &mut Vec<String>) {
     done(servers, &format!("queue rm {record}"));
 }
 
-/// Runs a command that may be refused while a replica lags.
+/// Runs a command that may be rejected while a replica lags.
 fn done(servers: &Servers, line: &str) -> String {
     within(DONE_WITHIN, || tell(servers, line, ""))
 }

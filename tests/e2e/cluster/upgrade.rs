@@ -1,6 +1,6 @@
 //! A cluster of the previous release is upgraded node by node under real clients, downgraded, and upgraded in another
 //! order. While both builds run, leadership is transferred between them and nodes of each are killed. Then the upgrade
-//! is finalized, and the old binary is refused.
+//! is finalized, and the old binary is rejected.
 //!
 //! There is one test for each storage level of the previous release. From level 4 on, the cluster requires TLS, logins
 //! and permissions, and serves all four protocols. Lower levels have no users, so those clusters are secured after the
@@ -158,8 +158,8 @@ fn upgrade_twice(
             if let Some(upgraded) = upgraded
                 && servers.nodes.iter().any(|node| node.binary == old)
             {
-                let refusal = as_owner(upgraded, &FINALIZE).expect_err("a node runs the old release");
-                assert!(refusal.contains(&format!("storage.version cannot be {LEVEL} yet")), "{refusal}");
+                let rejection = as_owner(upgraded, &FINALIZE).expect_err("a node runs the old release");
+                assert!(rejection.contains(&format!("storage.version cannot be {LEVEL} yet")), "{rejection}");
             }
             await_level(servers.node(id), level);
 
@@ -239,7 +239,7 @@ fn old_binary_is_refused(servers: &mut Servers, old: &Path, clients: &mut Progra
     assert_eq!(clients.ask("go on"), "served", "after a restart in the finalized cluster");
 }
 
-/// Every node refuses plain text, a client without a login, and what no rule allows the user `app`.
+/// Every node rejects plain text, a client without a login, and what no rule allows the user `app`.
 fn assert_closed(servers: &Servers, password: &str) {
     let ca = save_ca(servers);
     for node in &servers.nodes {

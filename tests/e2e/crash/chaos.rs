@@ -20,7 +20,7 @@ const CALM: Duration = Duration::from_millis(500);
 /// Per producer; there are eight.
 const RECORDS_A_SECOND: u32 = 50;
 const SMALL_DISK_MIB: u32 = 256;
-/// Small memtables, so that tables, blobs and recycled logs come and go; almost no tail cache; appends are refused
+/// Small memtables, so that tables, blobs and recycled logs come and go; almost no tail cache; appends are rejected
 /// below 64 MiB of free space.
 const SETTINGS: [&str; 3] =
     ["storage.memtable_bytes=1MiB", "limits.tail_cache_bytes=64KiB", "storage.disk_free_bytes_min=64MiB"];

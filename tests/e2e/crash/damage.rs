@@ -1,5 +1,5 @@
 //! Damaged files: a node is killed, one of its files gets a flipped byte or loses its second half, and the node
-//! restarts. It must report the damage, and either refuse to start or quarantine the damaged replicas and rebuild them
+//! restarts. It must report the damage, and either reject to start or quarantine the damaged replicas and rebuild them
 //! from their peers. The other two nodes keep serving everything. Then the test undoes the damage.
 
 use std::fs::{self, OpenOptions};
@@ -91,7 +91,7 @@ fn an_old_copy_of_a_folder_is_refused_and_marked() {
     for start in ["the first start", "a later start"] {
         let from = world.servers.node(id).log_bytes();
         world.servers.start(id);
-        await_refusal(&mut world, id, start);
+        await_rejection(&mut world, id, start);
         let said = world.servers.node(id).said(from);
         assert!(said.contains("its data directory is an old copy"), "{start}: {said}");
         world.servers.node(id).kill();
@@ -129,7 +129,7 @@ fn an_old_volume_costs_nothing_though_all_nodes_had_stopped() {
     power::replaced(world.servers.node(id));
     let from = world.servers.node(id).log_bytes();
     world.servers.start_all();
-    await_refusal(&mut world, id, "the first start");
+    await_rejection(&mut world, id, "the first start");
     let said = world.servers.node(id).said(from);
     assert!(said.contains("its data directory is an old copy"), "{said}");
     let read = world.ok(&["topic", "consume", "later", "--exit"], "");
@@ -211,7 +211,7 @@ fn strike(world: &mut World, damage: Damage) -> (Outcome, String) {
 }
 
 /// Waits until the node exits because of the damage that it found.
-fn await_refusal(world: &mut World, id: u32, start: &str) {
+fn await_rejection(world: &mut World, id: u32, start: &str) {
     let started = Instant::now();
     loop {
         if let Some(status) = world.servers.node(id).ended() {
@@ -263,9 +263,9 @@ fn hurt(path: &Path, damage: Damage) {
     file.write_all_at(&[byte[0] ^ 0x10], middle).expect("a byte flips");
 }
 
-/// Restores the whole folder if the node refused to start, since nothing ran on it. Otherwise restores only the damaged
-/// file, if it still exists: an older copy of the rest would make the node forget its votes. Returns whether the folder
-/// was replaced.
+/// Restores the whole folder if the node rejected to start, since nothing ran on it. Otherwise restores only the
+/// damaged file, if it still exists: an older copy of the rest would make the node forget its votes. Returns whether
+/// the folder was replaced.
 fn restore(folder: &Path, aside: &Path, path: &Path, outcome: Outcome) -> bool {
     let whole = outcome == Outcome::Refused;
     if whole {

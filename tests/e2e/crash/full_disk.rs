@@ -1,4 +1,4 @@
-//! A full disk. Below the minimum free space, a node refuses appends with an explanation and does everything else. With
+//! A full disk. Below the minimum free space, a node rejects appends with an explanation and does everything else. With
 //! no space left, it exits rather than acknowledge data that it cannot store. Freeing space ends both states.
 
 use std::thread::sleep;
@@ -32,7 +32,7 @@ fn free(world: &World) {
     world.small.as_ref().expect("a small disk").free();
 }
 
-/// Appends are refused; reads, leadership and heartbeats go on.
+/// Appends are rejected; reads, leadership and heartbeats go on.
 fn nearly(world: &mut World) -> String {
     let topic = format!("full-{}", world.dice.below(u64::MAX));
     world.ok(&["topic", "create", &topic, "--partitions", "3", "--replication", "3"], "");
@@ -54,7 +54,7 @@ fn nearly(world: &mut World) -> String {
     format!("disk of node {SMALL} nearly full: appends refused, reads served")
 }
 
-/// Produces until an append is refused because of the disk; gives what was refused.
+/// Produces until an append is rejected because of the disk; gives what was rejected.
 fn refused(world: &World, topic: &str, partition: &str) -> String {
     let mut number = 0;
     until(REFUSED_WITHIN, "an append is refused because of the disk", || {
@@ -78,7 +78,7 @@ fn completely(world: &mut World) -> String {
             started.elapsed() < Duration::from_secs(count(30, 10) as u64),
             "node {SMALL} goes on without a byte left"
         );
-        // Space that the node already owns, such as recycled logs, is soon used up. It refuses appends as a leader, but
+        // Space that the node already owns, such as recycled logs, is soon used up. It rejects appends as a leader, but
         // not as a follower.
         for partition in ["0", "1", "2"] {
             let produce = ["topic", "produce", &topic, "-p", partition, "--timeout", "200ms", "--batch", "8KiB"];

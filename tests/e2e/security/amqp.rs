@@ -164,7 +164,7 @@ impl Amqp {
 
 /// Why a login that must fail has failed.
 #[track_caller]
-pub fn refusal(login: Result<Amqp, String>) -> String {
+pub fn rejection(login: Result<Amqp, String>) -> String {
     login.err().expect("the login is refused")
 }
 

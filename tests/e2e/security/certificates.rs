@@ -151,7 +151,7 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
     site.as_owner("login require");
     let encrypted = Who::default().trusting(&ca);
     let external = |site: &Site, file| Amqp::encrypted(site.node().amqp(), &ca, file).log_in_by_certificate();
-    let nats_refusal = |file| nats::encrypted(site.node().nats(), &ca, file).connect(json!({})).err();
+    let nats_rejection = |file| nats::encrypted(site.node().nats(), &ca, file).connect(json!({})).err();
 
     let ann = issue(&site, "ann.pem", &format!("{OF_ANN} -CA client-ca.pem"));
     assert_eq!(site.get(&encrypted.showing(&ann), "/api/whoami").json()["name"], "ann");
@@ -160,7 +160,7 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
     site.ok("topic ls --ca ca.pem --cert ann.pem");
     let _open = external(&site, Some(&ann)).unwrap();
     until("ann is connected", || site.get(&bob, "/api/connections").json()[0]["user"] == "ann");
-    assert_eq!(nats_refusal(Some(&ann)), None);
+    assert_eq!(nats_rejection(Some(&ann)), None);
 
     issue(&site, "as-ca.pem", &format!("{OF_CA} -CA client-ca.pem"));
     assert_has(&site.fails("node ls --ca ca.pem --cert as-ca.pem"), "as-ca.pem is a CA certificate (CA:TRUE)");
@@ -168,18 +168,18 @@ fn a_certificate_of_the_client_ca_logs_in_its_user_and_no_other_certificate_does
 
     let unknown = issue(&site, "eve.pem", "-subj /CN=eve -addext subjectAltName=DNS:ann -CA client-ca.pem");
     site.get(&encrypted.showing(&unknown), "/v1/topics").expect(401);
-    assert_has(&amqp::refusal(external(&site, Some(&unknown))), "does not identify a user");
-    assert_has(&amqp::refusal(external(&site, None)), "The client certificate is missing");
-    assert_eq!(nats_refusal(Some(&unknown)).unwrap(), nats::VIOLATION);
-    assert_eq!(nats_refusal(None).unwrap(), nats::VIOLATION);
+    assert_has(&amqp::rejection(external(&site, Some(&unknown))), "does not identify a user");
+    assert_has(&amqp::rejection(external(&site, None)), "The client certificate is missing");
+    assert_eq!(nats_rejection(Some(&unknown)).unwrap(), nats::VIOLATION);
+    assert_eq!(nats_rejection(None).unwrap(), nats::VIOLATION);
 
     // A full backup holds the key of the cluster's CA, which must not make its holder every user.
     site.as_owner("backup full");
     site.write("ca.key", &private_key(&text_below(&site.path("full"))));
     let of_cluster = issue(&site, "forged.pem", &format!("{OF_ANN} -CA ca.pem -CAkey ca.key"));
     site.get(&encrypted.showing(&of_cluster), "/v1/topics").expect(NO_ANSWER);
-    amqp::refusal(external(&site, Some(&of_cluster)));
-    assert!(nats_refusal(Some(&of_cluster)).is_some());
+    amqp::rejection(external(&site, Some(&of_cluster)));
+    assert!(nats_rejection(Some(&of_cluster)).is_some());
 
     for (part, name) in [("san", "ann.example.com"), ("subject", "CN=ann,O=Shop")] {
         site.set("FLOTILLA__TLS__USER_FROM", part);

@@ -105,7 +105,7 @@ fn the_script_neither_gives_nor_takes_the_reading_of_all_subjects() {
 }
 
 #[test]
-fn a_refusal_in_a_closed_cluster_gives_a_script_for_that_subject_alone() {
+fn a_rejection_in_a_closed_cluster_gives_a_script_for_that_subject_alone() {
     let site = with_users(&["bob"]);
     site.as_owner("user grant bob --read=");
     site.as_owner("acl mode closed");

@@ -61,7 +61,7 @@ fn flags(node: &Server) -> Vec<&'static str> {
 fn the_nats_port_obeys_the_switches_for_logins_and_tls() {
     let site = site(&[]);
     let node = site.node();
-    let refusal = |login: Value| Nats::plain(node.nats()).unwrap().connect(login).err().expect("a refusal");
+    let rejection = |login: Value| Nats::plain(node.nats()).unwrap().connect(login).err().expect("a refusal");
     assert_eq!(flags(node), [""; 0]);
     Nats::plain(node.nats()).unwrap().connect(json!({"auth_token": "ignored without users"})).unwrap();
     assert_has(&site.as_owner("tls init"), "warning: nats.js");
@@ -73,8 +73,8 @@ fn the_nats_port_obeys_the_switches_for_logins_and_tls() {
     // A name that is no user's makes a stranger. A wrong password does not, even where strangers are served.
     let mut stranger = Nats::anonymous(node.nats()).unwrap();
     let mut named = enter(node, "bob").unwrap();
-    assert_eq!(refusal(json!({"user": "ann", "pass": "wrong"})), VIOLATION);
-    assert_eq!(refusal(json!({"auth_token": password_of("ann")})), VIOLATION);
+    assert_eq!(rejection(json!({"user": "ann", "pass": "wrong"})), VIOLATION);
+    assert_eq!(rejection(json!({"auth_token": password_of("ann")})), VIOLATION);
     for switch in ["tls", "login"] {
         let listed = site.fails(&format!("{switch} require --dry-run {OWNER}"));
         assert_has(&listed, "ANONYMOUS from 127.0.0.1, at the nats port of node 1");
@@ -97,9 +97,9 @@ fn the_nats_port_obeys_the_switches_for_logins_and_tls() {
             json!({"user": "ann", "pass": password_of("ann"), "nkey": "UANN"}),
             json!({"auth_token": "ann:wrong"}),
         ] {
-            threads.spawn(move || assert_eq!(refusal(login.clone()), VIOLATION, "{login}"));
+            threads.spawn(move || assert_eq!(rejection(login.clone()), VIOLATION, "{login}"));
         }
-        let with_jwt = refusal(json!({"user": "ann", "pass": password_of("ann"), "jwt": "a.b.c"}));
+        let with_jwt = rejection(json!({"user": "ann", "pass": password_of("ann"), "jwt": "a.b.c"}));
         assert!(with_jwt.starts_with(VIOLATION) && with_jwt.ends_with("use an NKey"), "{with_jwt}");
         let token = json!({"auth_token": format!("ann:{}", password_of("ann"))});
         Nats::plain(node.nats()).unwrap().connect(token).unwrap();
@@ -108,7 +108,7 @@ fn the_nats_port_obeys_the_switches_for_logins_and_tls() {
     site.as_owner("tls require --force");
     assert_eq!(flags(node), ["auth_required", "tls_required"]);
     assert_eq!(plain.receive().unwrap_err(), STALE);
-    assert_has(&refusal(login_of("ann")), "TLS Required");
+    assert_has(&rejection(login_of("ann")), "TLS Required");
     kept.flush().unwrap();
     encrypted(node.nats(), &ca, None).connect(login_of("ann")).unwrap();
     assert_has(&site.audit(), "door=\"nats\"");
@@ -149,8 +149,8 @@ fn a_stranger_has_one_short_line_read_and_nothing_carried_out() {
     assert_eq!(ann.flush().unwrap(), []);
 
     let mut admitted = Vec::new();
-    let refusal = (0..16).find_map(|_| enter(node, "ann").map(|client| admitted.push(client)).err());
-    assert_eq!(refusal.unwrap(), "Maximum Connections Exceeded");
+    let rejection = (0..16).find_map(|_| enter(node, "ann").map(|client| admitted.push(client)).err());
+    assert_eq!(rejection.unwrap(), "Maximum Connections Exceeded");
     drop(admitted);
     until("there is room again", || enter(node, "ann").is_ok());
 }

@@ -147,7 +147,7 @@ fn a_revocation_or_an_operator_ends_blocked_reads_and_queued_commands_are_refuse
     site.as_owner("acl allow ann write --topic=lock: --prefix");
     assert_eq!(locks("SET lock:19 a"), "OK\n");
 
-    // Watching lists what closing would refuse, also for a key that does not exist.
+    // Watching lists what closing would reject, also for a key that does not exist.
     site.as_owner("acl mode watch");
     assert_eq!(locks("DEL lease:17"), "(integer) 0\n");
     assert_has(&site.as_owner("acl missing"), "flotilla acl allow ann write --topic='lease:' --prefix");

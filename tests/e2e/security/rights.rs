@@ -14,7 +14,7 @@ use crate::roles::{Row, table};
 use crate::site::{Site, password_of, printed};
 use crate::{nats, redis, until};
 
-/// The body of the table's messages. No refusal may show it.
+/// The body of the table's messages. No rejection may show it.
 pub const MESSAGE: &str = "classified";
 /// The roles that a user takes in turn, unless its name begins with a role.
 const TURNS: [&str; 3] = ["none", "management", "operator"];
@@ -33,7 +33,7 @@ struct Case {
     notes: Vec<&'static str>,
 }
 
-/// What a door has answered. A failure for another reason is neither served nor refused.
+/// What a door has answered. A failure for another reason is neither served nor rejected.
 pub struct Outcome {
     pub is_served: bool,
     pub is_refused: bool,
@@ -97,7 +97,7 @@ fn post_each(site: &Site, users: &BTreeSet<&str>, request: impl Fn(&str) -> (Str
 }
 
 /// A Kafka API and a command of Redis need a case with a user without rights, and a route one with a user who is
-/// refused.
+/// rejected.
 fn assert_complete(site: &Site, cases: &[Case]) {
     let tried = || cases.iter().filter(|case| !case.allowed.is_empty());
     let has_key = |key: &i16| {
@@ -158,7 +158,7 @@ impl Case {
         self.note("vhost").unwrap_or("/")
     }
 
-    /// Returns the wrong answers. The refused users go first, so that they meet what the allowed ones then change.
+    /// Returns the wrong answers. The rejected users go first, so that they meet what the allowed ones then change.
     fn run(&self, site: &Site) -> Vec<String> {
         let mut wrong = Vec::new();
         for user in self.refused.iter().chain(&self.allowed) {
@@ -224,15 +224,15 @@ impl Case {
         Outcome { is_served: answer.is_ok(), is_refused, text }
     }
 
-    /// Each command of the line must be served, or each refused.
+    /// Each command of the line must be served, or each rejected.
     fn by_redis(&self, site: &Site, user: &str) -> Outcome {
         let text = send(&mut redis::cli_of(site, user), &format!("{}; ECHO end", self.request));
         let errors: Vec<&str> = text.lines().filter_map(|line| Some(line.split_once("(error) ")?.1)).collect();
         let is_given = |error: &&str| self.note("gives").is_some_and(|start| error.starts_with(start));
-        let refusals = errors.iter().filter(|error| error.starts_with("NOPERM ")).count();
+        let rejections = errors.iter().filter(|error| error.starts_with("NOPERM ")).count();
         Outcome {
             is_served: errors.iter().all(is_given) && text.ends_with("\"end\"\n"),
-            is_refused: refusals == self.request.split("; ").count(),
+            is_refused: rejections == self.request.split("; ").count(),
             text,
         }
     }
@@ -249,7 +249,7 @@ impl Case {
 
     fn by_nats(&self, site: &Site, user: &str) -> Outcome {
         let heard = self.hear_from_nats(site, user);
-        let refusal = match self.request.split(' ').next() {
+        let rejection = match self.request.split(' ').next() {
             Some("CONNECT") => nats::VIOLATION,
             Some("SUB") => "Permissions Violation for Subscription",
             _ => "Permissions Violation for Publish",
@@ -257,7 +257,7 @@ impl Case {
         let is_fine = |answer: &Message| answer.status().is_empty() && answer.json()["error"].is_null();
         let is_refused = match &heard {
             Ok(answers) => answers.iter().any(|answer| answer.json()["error"]["code"] == 403),
-            Err(error) => error.starts_with(refusal),
+            Err(error) => error.starts_with(rejection),
         };
         let is_served = heard.as_ref().is_ok_and(|answers| answers.iter().all(is_fine));
         Outcome { is_served, is_refused, text: format!("{heard:?}") }
@@ -299,16 +299,16 @@ impl Case {
         let output = feed(&mut site.command(&format!("{} --user {user}", self.request)), &format!("{MESSAGE}\n"));
         let text = printed(&output);
         let is_served = output.status.success();
-        Outcome { is_served, is_refused: !is_served && names_a_refusal(&text), text }
+        Outcome { is_served, is_refused: !is_served && names_a_rejection(&text), text }
     }
 
     fn by_http(&self, site: &Site, user: &str, call: Call) -> Outcome {
-        let refusal = if call.path.starts_with("/api/") { 401 } else { 403 };
+        let rejection = if call.path.starts_with("/api/") { 401 } else { 403 };
         let answer = Who::user(user).call(site.node().admin(), call);
         let is_given = self.note("gives") == Some(&answer.status.to_string());
         Outcome {
             is_served: is_given || (200..300).contains(&answer.status),
-            is_refused: answer.status == refusal,
+            is_refused: answer.status == rejection,
             text: format!("{} {}", answer.status, answer.body),
         }
     }
@@ -327,6 +327,6 @@ impl Case {
     }
 }
 
-fn names_a_refusal(printed: &str) -> bool {
+fn names_a_rejection(printed: &str) -> bool {
     ["refused for user", "AUTHORIZATION_FAILED", "the role"].iter().any(|words| printed.contains(words))
 }

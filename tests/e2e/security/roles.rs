@@ -115,19 +115,19 @@ fn every_route_and_page_admits_exactly_the_roles_of_its_row() {
     check_rows(&site, &rows, &Who::user("admin"), 403, |row| row.is_in(ALL));
 }
 
-fn check(site: &Site, who: &Who, refusal: u16, admits: impl Fn(&Row) -> bool) {
-    check_rows(site, &table(), who, refusal, admits);
+fn check(site: &Site, who: &Who, rejection: u16, admits: impl Fn(&Row) -> bool) {
+    check_rows(site, &table(), who, rejection, admits);
 }
 
-/// As in RabbitMQ, `/api` refuses with 401 whatever the reason.
-fn check_rows(site: &Site, rows: &[Row], who: &Who, refusal: u16, admits: impl Fn(&Row) -> bool) {
+/// As in RabbitMQ, `/api` rejects with 401 whatever the reason.
+fn check_rows(site: &Site, rows: &[Row], who: &Who, rejection: u16, admits: impl Fn(&Row) -> bool) {
     let calls: Vec<Call> = rows.iter().map(Row::harmless_call).collect();
 
     let mut wrong = Vec::new();
     for (row, answer) in rows.iter().zip(who.call_all(site.node().admin(), &calls)) {
         let is_right = match admits(row) {
             true => has_reached_its_handler(&answer),
-            false => answer.status == if row.is_api() { 401 } else { refusal },
+            false => answer.status == if row.is_api() { 401 } else { rejection },
         };
         if !is_right {
             wrong.push(format!(

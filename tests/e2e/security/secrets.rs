@@ -72,7 +72,7 @@ fn errors(site: &Site, admin: &Who) -> String {
     let node = site.node();
     let mut errors = String::new();
     for (name, password) in [("ann", MISTYPED), (MISTYPED, "ann")] {
-        errors += &amqp::refusal(Amqp::plain(node.amqp()).log_in(name, password));
+        errors += &amqp::rejection(Amqp::plain(node.amqp()).log_in(name, password));
         errors += &site.get(&Who::default().login(name, password), "/v1/users").expect(401).body;
     }
     for login in [

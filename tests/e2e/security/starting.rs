@@ -28,7 +28,7 @@ fn a_starting_node_serves_no_messages_and_no_changes_and_keeps_its_switches() {
         for node in [&site.servers.nodes[0], &site.servers.nodes[2]] {
             threads.spawn(|| holds_every_request_for_more_than_a_look(node));
             threads.spawn(|| assert!(!kafka::serves_strangers(node.kafka())));
-            threads.spawn(|| amqp::refusal(Amqp::plain(node.amqp()).log_in("guest", "guest")));
+            threads.spawn(|| amqp::rejection(Amqp::plain(node.amqp()).log_in("guest", "guest")));
             threads.spawn(|| assert!(Nats::anonymous(node.nats()).is_err()));
         }
     });

@@ -50,7 +50,7 @@ fn begin_pull(client: &mut Nats, inbox: &str) {
 }
 
 /// The code of the error that answers a request of JetStream.
-fn refusal(client: &mut Nats, subject: &str, body: &Value) -> Value {
+fn rejection(client: &mut Nats, subject: &str, body: &Value) -> Value {
     let request = Message::new(&format!("$JS.API.{subject}"), &body.to_string());
     client.request(request).unwrap().json()["error"]["code"].clone()
 }
@@ -76,7 +76,7 @@ fn an_ephemeral_consumer_without_acks_needs_only_the_right_to_read_its_stream() 
         ann.request(Message::new(&pulled.reply, "+ACK")).unwrap();
         ann.ask("CONSUMER.DELETE.TASKS.made-up", &json!({}));
         for verb in ["INFO", "DELETE"] {
-            assert_eq!(refusal(&mut ann, &format!("CONSUMER.{verb}.TASKS.made-up"), &json!({})), 404);
+            assert_eq!(rejection(&mut ann, &format!("CONSUMER.{verb}.TASKS.made-up"), &json!({})), 404);
         }
 
         let mut watcher = enter(site.node(), "ann").unwrap();
@@ -94,10 +94,10 @@ fn an_ephemeral_consumer_without_acks_needs_only_the_right_to_read_its_stream() 
     let mut unasked = json!({"subjects": ["tasks.>"], "allow_msg_ttl": true});
     assert!(ann.ask("STREAM.UPDATE.TASKS", &unasked)["config"]["allow_msg_ttl"].is_null());
     unasked["max_msgs"] = 9.into();
-    assert_eq!(refusal(&mut ann, "STREAM.UPDATE.TASKS", &unasked), 403);
+    assert_eq!(rejection(&mut ann, "STREAM.UPDATE.TASKS", &unasked), 403);
 
     ann.ask("CONSUMER.CREATE.TASKS.own", &ephemeral(json!({})));
-    assert_eq!(refusal(&mut ann, "CONSUMER.PAUSE.TASKS.own", &json!({"pause_until": "2999-01-01T00:00:00Z"})), 403);
+    assert_eq!(rejection(&mut ann, "CONSUMER.PAUSE.TASKS.own", &json!({"pause_until": "2999-01-01T00:00:00Z"})), 403);
     for (consumer, config) in [
         ("TASKS.own", json!({"durable_name": "own"})),
         ("TASKS.own", json!({"ack_policy": "explicit"})),
@@ -105,7 +105,7 @@ fn an_ephemeral_consumer_without_acks_needs_only_the_right_to_read_its_stream() 
         ("TASKS.barred", json!({})),
         ("NEWS.own", json!({})),
     ] {
-        assert_eq!(refusal(&mut ann, &format!("CONSUMER.CREATE.{consumer}"), &ephemeral(config)), 403, "{consumer}");
+        assert_eq!(rejection(&mut ann, &format!("CONSUMER.CREATE.{consumer}"), &ephemeral(config)), 403, "{consumer}");
     }
 
     // The connection remembers the consumer that it has pulled from.
@@ -126,22 +126,22 @@ fn a_user_deletes_its_ephemeral_consumers_and_keeps_no_name_from_a_durable_one()
 
     for ack_policy in ["none", "explicit"] {
         ann.ask("CONSUMER.CREATE.TASKS.crew", &ephemeral(json!({ "ack_policy": ack_policy })));
-        assert_eq!(refusal(&mut eve, "CONSUMER.DELETE.TASKS.crew", &json!({})), 403);
+        assert_eq!(rejection(&mut eve, "CONSUMER.DELETE.TASKS.crew", &json!({})), 403);
         enter(site.node(), "ann").unwrap().ask("CONSUMER.DELETE.TASKS.crew", &json!({}));
     }
 
     eve.ask("CONSUMER.CREATE.TASKS.crew", &ephemeral(json!({"deliver_policy": "new"})));
-    assert_eq!(refusal(&mut ann, "CONSUMER.INFO.TASKS.crew", &json!({})), 404);
+    assert_eq!(rejection(&mut ann, "CONSUMER.INFO.TASKS.crew", &json!({})), 404);
     add_crew(&mut ann, json!({}));
     assert_eq!(ann.request(Message::new(NEXT, "1")).unwrap().body, "job");
     for client in [&mut ann, &mut eve] {
-        assert_eq!(refusal(client, "CONSUMER.DELETE.TASKS.crew", &json!({})), 403);
+        assert_eq!(rejection(client, "CONSUMER.DELETE.TASKS.crew", &json!({})), 403);
     }
 
     // A maker that has the right to a name keeps it, so the durable consumer is an update, and an impossible one.
     bob.ask("CONSUMER.CREATE.TASKS.kept", &ephemeral(json!({})));
     let durable = json!({"config": {"durable_name": "kept", "ack_policy": "explicit"}});
-    assert_eq!(refusal(&mut bob, "CONSUMER.CREATE.TASKS.kept", &durable), 500);
+    assert_eq!(rejection(&mut bob, "CONSUMER.CREATE.TASKS.kept", &durable), 500);
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn the_answers_and_deliveries_of_the_node_are_neither_stored_nor_taken_for_reque
     assert_eq!(puller.receive().unwrap().body, "x");
     assert_eq!(stored(&mut bob, "VAULT"), 0);
 
-    // A publish without a reply subject gets no PubAck that could name the refusal.
+    // A publish without a reply subject gets no PubAck that could name the rejection.
     let mut ann = enter(site.node(), "ann").unwrap();
     ann.publish(&Message::new("vault.1", "x"));
     assert_eq!(ann.receive().unwrap_err(), "Permissions Violation for Publish to \"vault.1\"");
@@ -362,7 +362,7 @@ fn a_reply_with_a_message_of_a_stream_reaches_only_who_may_read_the_stream() {
     assert_eq!(bob.request(Message::new(NEXT, "1")).unwrap().body, "classified");
     assert_eq!(bob.request(Message::new("$JS.API.DIRECT.GET.TASKS.tasks.1", "")).unwrap().body, "classified");
     bob.ask("STREAM.MSG.GET.TASKS", &json!({"seq": 1}));
-    assert_eq!(refusal(&mut bob, "STREAM.MSG.GET.TASKS", &json!({"seq": 2})), 404);
+    assert_eq!(rejection(&mut bob, "STREAM.MSG.GET.TASKS", &json!({"seq": 2})), 404);
     store(&mut bob, "x");
 
     // The error and the PubAck reach everybody.

@@ -1,4 +1,4 @@
-//! `tls require` and `login require`: whom they list, whom they refuse, and how they are undone.
+//! `tls require` and `login require`: whom they list, whom they reject, and how they are undone.
 
 use crate::amqp::{self, Amqp};
 use crate::curl::Who;
@@ -28,7 +28,7 @@ fn requiring_tls_lists_plain_clients_first_and_the_node_token_undoes_it() {
     site.as_owner("tls require --force");
     assert_has(&plain.end(), "requires TLS");
     assert_eq!(kept.round_trip("jobs", "job").unwrap(), "job");
-    assert_eq!(amqp::refusal(guest(Amqp::plain(node.amqp()))), amqp::DROPPED);
+    assert_eq!(amqp::rejection(guest(Amqp::plain(node.amqp()))), amqp::DROPPED);
     assert!(!kafka::serves_strangers(node.kafka()));
     assert_has(&site.fails("queue ls"), "requires TLS");
     site.get(&Who::default(), "/readyz").expect(200);
@@ -65,7 +65,7 @@ fn requiring_logins_lists_strangers_first_and_the_node_token_ends_a_lock_out() {
     site.ok("login require --force --user ann");
     assert_has(&guest.end(), "authentication is required");
     assert_eq!(kept.round_trip("jobs", "job").unwrap(), "job");
-    assert_has(&amqp::refusal(log_in("guest", "guest")), "Login was refused");
+    assert_has(&amqp::rejection(log_in("guest", "guest")), "Login was refused");
     assert!(!kafka::serves_strangers(node.kafka()));
     assert_has(&site.fails("queue ls"), "authenticate with --user");
 
@@ -83,7 +83,7 @@ fn requiring_logins_lists_strangers_first_and_the_node_token_ends_a_lock_out() {
     site.ok("queue ls");
 }
 
-/// Neither a dry run nor a refused one throws the switch.
+/// Neither a dry run nor a rejected one throws the switch.
 fn assert_lists_every_protocol(site: &Site, switch: &str) {
     for option in ["--dry-run", ""] {
         let listed = site.fails(&format!("{switch} require {option} {OWNER}"));

@@ -120,7 +120,7 @@ fn removing_a_user_ends_its_connections_and_no_log_level_hides_that() {
     tail.read_to_string(&mut events).expect("the tail ends");
     assert!(!events.contains("after the removal"), "{events}");
 
-    amqp::refusal(log_in("ann"));
+    amqp::rejection(log_in("ann"));
     site.get(&Who::default().login("bob", "wrong"), "/v1/users").expect(401);
     site.ok("queue declare more --user bob");
     let audit = site.audit();

@@ -1,4 +1,4 @@
-//! Refuses Produce 0-2 in words the client understands. They are advertised (else old librdkafka switches compression
+//! Rejects Produce 0-2 in words the client understands. They are advertised (else old librdkafka switches compression
 //! off, KAFKA-18659) but not served: every partition is answered UNSUPPORTED_VERSION.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -12,7 +12,7 @@ use crate::{Error, Result, bound};
 /// # Errors
 /// [`Error::Malformed`] or [`Error::TooManyElements`] for a bad body, [`Error::UnsupportedVersion`] for any other
 /// request: close the connection.
-pub fn refuse(mut request: Bytes) -> Result<Option<Bytes>> {
+pub fn reject(mut request: Bytes) -> Result<Option<Bytes>> {
     let (key, version, correlation_id) = frame::take_fixed_header(&mut request)?;
     if key != ApiKey::Produce as i16 || !(0..=2).contains(&version) {
         return Err(Error::UnsupportedVersion { api: ApiKey::Produce, version, correlation_id });
@@ -24,7 +24,7 @@ pub fn refuse(mut request: Bytes) -> Result<Option<Bytes>> {
     let mut response = BytesMut::new();
     response.put_i32(0);
     response.put_i32(correlation_id);
-    refuse_topics(version, &mut request, &mut response);
+    reject_topics(version, &mut request, &mut response);
     if version >= 1 {
         response.put_i32(0);
     }
@@ -34,7 +34,7 @@ pub fn refuse(mut request: Bytes) -> Result<Option<Bytes>> {
 }
 
 /// The body was checked: every length fits.
-fn refuse_topics(version: i16, request: &mut Bytes, response: &mut BytesMut) {
+fn reject_topics(version: i16, request: &mut Bytes, response: &mut BytesMut) {
     let topics = request.get_i32();
     response.put_i32(topics);
     for _ in 0..topics {
@@ -70,11 +70,11 @@ mod tests {
         let topic = [&[0, 0, 0, 9, 0, 0, 0, 1, 0, 1][..], b"t", &[0, 0, 0, 1, 0, 0, 0, 3, 0, 35]].concat();
         for (version, tail) in [(0, vec![0xff; 8]), (1, [vec![0xff; 8], vec![0; 4]].concat())] {
             let expected = [&topic[..], &tail].concat();
-            assert_eq!(&refuse(request(version, 1)).unwrap().unwrap()[4..], expected, "v{version}");
+            assert_eq!(&reject(request(version, 1)).unwrap().unwrap()[4..], expected, "v{version}");
         }
-        assert_eq!(refuse(request(2, 1)).unwrap().unwrap().len(), 4 + topic.len() + 16 + 4);
-        assert_eq!(refuse(request(2, 0)).unwrap(), None);
-        assert!(refuse(request(3, 1)).is_err());
-        assert!(refuse(request(2, 1).slice(..30)).is_err());
+        assert_eq!(reject(request(2, 1)).unwrap().unwrap().len(), 4 + topic.len() + 16 + 4);
+        assert_eq!(reject(request(2, 0)).unwrap(), None);
+        assert!(reject(request(3, 1)).is_err());
+        assert!(reject(request(2, 1).slice(..30)).is_err());
     }
 }

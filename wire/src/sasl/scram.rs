@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::hash::{client_key, is_same, xor};
 use super::{Error, Hash, Keys, Salting};
 
-/// The rounds of salting that Kafka allows. A client refuses others too, since a server could make it work for hours.
+/// The rounds of salting that Kafka allows. A client rejects others too, since a server could make it work for hours.
 pub const ITERATIONS: std::ops::RangeInclusive<u32> = 4_096..=16_384;
 
 /// The client's first message.

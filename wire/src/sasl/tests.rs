@@ -71,7 +71,7 @@ fn a_greeting_that_asks_for_more_than_a_login_is_refused() {
 }
 
 #[test]
-fn a_client_refuses_a_foreign_nonce_and_endless_work() {
+fn a_client_rejects_a_foreign_nonce_and_endless_work() {
     let answer = |challenge: &str| Client::new("ann", "mine").answer(Hash::Sha256, b"", challenge.as_bytes()).err();
     assert_eq!(answer("r=other,s=c2FsdA==,i=4096"), Some(Error::Nonce));
     assert_eq!(answer("r=mine1,s=c2FsdA==,i=4000000000"), Some(Error::Malformed));

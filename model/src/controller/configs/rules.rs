@@ -80,24 +80,24 @@ pub(in crate::controller) fn check_configs(
 /// Checks a changed key of a share group further than its table does. Lower levels store such values unchecked.
 fn check_share_value(image: &Image, group: &ConfigResource, name: &str, wanted: &Configs) -> Result<(), Error> {
     let value = wanted.get(name).map_or("", String::as_str);
-    let refuse =
+    let reject =
         |expected: &str| invalid(format!("Invalid value {value} for configuration {name}: must be {expected}"));
     match name {
-        share::OFFSET_RESET => value.parse::<OffsetReset>().map(drop).map_err(refuse),
-        share::ORDERED_BY if !value.is_empty() => value.parse::<OrderedBy>().map(drop).map_err(refuse),
+        share::OFFSET_RESET => value.parse::<OffsetReset>().map(drop).map_err(reject),
+        share::ORDERED_BY if !value.is_empty() => value.parse::<OrderedBy>().map(drop).map_err(reject),
         share::DEAD_LETTER_TOPIC if !value.is_empty() => {
             let prefix = image.configs().broker_value(share::DEAD_LETTER_PREFIX, None);
             if value.starts_with(prefix) && !value.starts_with("__") && check_topic_name(value).is_ok() {
                 return Ok(());
             }
-            Err(refuse(&format!("the name of a topic that begins with '{prefix}' and not with '__'")))
+            Err(reject(&format!("the name of a topic that begins with '{prefix}' and not with '__'")))
         }
         _ if SHARE_TIMES.contains(&name) => check_session(image, group, wanted, SHARE_TIMES),
         _ => Ok(()),
     }
 }
 
-/// Refuses a config as the builds below `level` do, whose tables lack it. Apply must decide alike in all builds.
+/// Rejects a config as the builds below `level` do, whose tables lack it. Apply must decide alike in all builds.
 fn require_for_config(image: &Image, level: Level, what: &str) -> Result<(), Error> {
     if image.settings.has(level) {
         return Ok(());

@@ -51,7 +51,7 @@ fn binding(number: usize) -> Binding {
 }
 
 #[test]
-fn a_full_image_refuses_what_grows_and_lets_the_rest_go_on() {
+fn a_full_image_rejects_what_grows_and_lets_the_rest_go_on() {
     let mut machine = ControllerMachine::new();
     let mut tally = Tally::default();
     let mut apply = |machine: &mut ControllerMachine, command: Command| {

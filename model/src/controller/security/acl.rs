@@ -43,7 +43,7 @@ pub struct Asker<'a> {
 }
 
 impl Acl {
-    /// Refuses what could never match: a deny of that kind would seem to protect something.
+    /// Rejects what could never match: a deny of that kind would seem to protect something.
     pub(super) fn check(&self) -> Result<(), Error> {
         let is_named = |(kind, name): (&str, &str)| !kind.is_empty() && !name.is_empty();
         let why = if self.kind.kafka().is_none() || self.operation.kafka().is_none() {

@@ -1,4 +1,4 @@
-//! The changes of security. Each one of a command is made or refused by itself.
+//! The changes of security. Each one of a command is made or rejected by itself.
 
 use std::fmt;
 use std::sync::Arc;
@@ -138,7 +138,7 @@ impl Security {
     /// Makes one change.
     ///
     /// # Errors
-    /// The change is refused, and nothing has changed.
+    /// The change is rejected, and nothing has changed.
     pub fn apply(&mut self, change: SecurityChange) -> Result<(), Error> {
         match change {
             SecurityChange::PutUser(change) => self.put_user(change)?,

@@ -24,7 +24,7 @@ fn set_keys(algorithm: Algorithm, keys: Option<ScramKeys>) -> SecurityChange {
     SecurityChange::SetKeys { name: "ann".to_owned(), algorithm, keys }
 }
 
-fn refusal(security: &mut Security, change: SecurityChange) -> Code {
+fn rejection(security: &mut Security, change: SecurityChange) -> Code {
     let before = security.clone();
     let code = security.apply(change).unwrap_err().code;
     assert_eq!(*security, before);
@@ -34,9 +34,9 @@ fn refusal(security: &mut Security, change: SecurityChange) -> Code {
 #[test]
 fn a_user_who_is_added_again_is_another_one() {
     let mut security = Security::default();
-    assert_eq!(refusal(&mut security, put("ann", Presence::Present)), Code::ResourceNotFound);
+    assert_eq!(rejection(&mut security, put("ann", Presence::Present)), Code::ResourceNotFound);
     security.apply(put("ann", Presence::Absent)).unwrap();
-    assert_eq!(refusal(&mut security, put("ann", Presence::Absent)), Code::DuplicateResource);
+    assert_eq!(rejection(&mut security, put("ann", Presence::Absent)), Code::DuplicateResource);
 
     let first = security.users["ann"].id;
     security.apply(put("ann", Presence::Present)).unwrap();
@@ -60,7 +60,7 @@ fn a_new_password_for_one_mechanism_ends_the_old_one_for_all() {
     assert_eq!(salts(&security), ["other", "new"]);
 
     security.apply(set_keys(Algorithm::Sha256, None)).unwrap();
-    assert_eq!(refusal(&mut security, set_keys(Algorithm::Sha256, None)), Code::ResourceNotFound);
+    assert_eq!(rejection(&mut security, set_keys(Algorithm::Sha256, None)), Code::ResourceNotFound);
     security.apply(set_keys(Algorithm::Sha512, None)).unwrap();
     assert!(security.users.is_empty());
 }
@@ -69,15 +69,15 @@ fn a_new_password_for_one_mechanism_ends_the_old_one_for_all() {
 fn names_sizes_and_numbers_of_users_are_bounded() {
     let mut security = Security::default();
     for name in ["", "*", "ANONYMOUS", "a:b", "a\nb", &"x".repeat(256)] {
-        assert_eq!(refusal(&mut security, put(name, Presence::Either)), Code::UnacceptableCredential, "{name}");
+        assert_eq!(rejection(&mut security, put(name, Presence::Either)), Code::UnacceptableCredential, "{name}");
     }
     let salty = set_keys(Algorithm::Sha256, Some(keys(&"s".repeat(4_000))));
-    assert_eq!(refusal(&mut security, salty), Code::UnacceptableCredential);
+    assert_eq!(rejection(&mut security, salty), Code::UnacceptableCredential);
 
     for number in 0..USERS_MAX {
         security.apply(put(&number.to_string(), Presence::Absent)).unwrap();
     }
-    assert_eq!(refusal(&mut security, put("ann", Presence::Either)), Code::PolicyViolation);
+    assert_eq!(rejection(&mut security, put("ann", Presence::Either)), Code::PolicyViolation);
     security.apply(put("7", Presence::Either)).expect("a known user may change");
 }
 
@@ -98,12 +98,12 @@ fn a_role_includes_the_weaker_ones_but_a_viewer_sets_no_policy() {
 fn the_authority_changes_in_two_steps() {
     let authority = |name: &str| Authority { name: name.into(), certificate: String::new(), key: Secret::default() };
     let mut security = Security::default();
-    assert_eq!(refusal(&mut security, SecurityChange::NextAuthority(authority("b"))), Code::ResourceNotFound);
+    assert_eq!(rejection(&mut security, SecurityChange::NextAuthority(authority("b"))), Code::ResourceNotFound);
     security.apply(SecurityChange::FirstAuthority(authority("a"))).unwrap();
-    assert_eq!(refusal(&mut security, SecurityChange::FirstAuthority(authority("b"))), Code::DuplicateResource);
+    assert_eq!(rejection(&mut security, SecurityChange::FirstAuthority(authority("b"))), Code::DuplicateResource);
 
     security.apply(SecurityChange::NextAuthority(authority("b"))).unwrap();
-    assert_eq!(refusal(&mut security, SecurityChange::SwitchAuthority("c".into())), Code::DuplicateResource);
+    assert_eq!(rejection(&mut security, SecurityChange::SwitchAuthority("c".into())), Code::DuplicateResource);
     security.apply(SecurityChange::SwitchAuthority("b".into())).unwrap();
     assert_eq!((security.authority, security.next_authority), (Some(authority("b")), None));
 }
@@ -124,8 +124,8 @@ fn a_binding_is_unique_and_its_replacement_ends_the_logins() {
         security.apply(change).unwrap();
         assert_eq!(security.users["ann"].id, first);
     }
-    assert_eq!(refusal(&mut security, bind("bob", "a")), Code::DuplicateResource);
-    assert_eq!(refusal(&mut security, bind("bob", "")), Code::UnacceptableCredential);
+    assert_eq!(rejection(&mut security, bind("bob", "a")), Code::DuplicateResource);
+    assert_eq!(rejection(&mut security, bind("bob", "")), Code::UnacceptableCredential);
 
     security.apply(bind("ann", "b")).unwrap();
     assert_ne!(security.users["ann"].id, first);
@@ -139,7 +139,7 @@ fn an_nkey_is_unique_across_virtual_hosts_and_its_removal_ends_the_logins() {
     let key_in = |vhost: &str| Update::Set(Nkey { key: "U".into(), vhost: vhost.into() });
     let mut security = Security::default();
     security.apply(change("ann", key_in("/"))).unwrap();
-    assert_eq!(refusal(&mut security, change("bob", key_in("shop"))), Code::DuplicateResource);
+    assert_eq!(rejection(&mut security, change("bob", key_in("shop"))), Code::DuplicateResource);
 
     let first = security.users["ann"].id;
     security.apply(change("ann", Update::Remove)).unwrap();

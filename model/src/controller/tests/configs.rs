@@ -13,7 +13,7 @@ fn group(name: &str) -> ConfigResource {
     ConfigResource::Group(name.to_owned())
 }
 
-/// Sets a key, or deletes it without a value; gives the code of the refusal.
+/// Sets a key, or deletes it without a value; gives the code of the rejection.
 fn change(machine: &mut ControllerMachine, resource: &ConfigResource, key: &str, value: Option<&str>) -> Option<Code> {
     let kind = if value.is_some() { OpKind::Set } else { OpKind::Delete };
     let ops = vec![ConfigOp { key: key.to_owned(), kind, value: value.map(str::to_owned) }];
@@ -26,7 +26,7 @@ fn change(machine: &mut ControllerMachine, resource: &ConfigResource, key: &str,
 }
 
 #[test]
-fn configs_that_older_builds_refuse_need_level_3() {
+fn configs_that_older_builds_reject_need_level_3() {
     let cases = [
         (ConfigResource::Topic("t".into()), "compression.type", Some("lz4")),
         (ConfigResource::Topic("t".into()), "unclean.leader.election.enable", Some("true")),
@@ -186,10 +186,10 @@ fn share_groups_get_their_keys_and_their_feature_at_level_5() {
 fn the_backoff_of_a_share_group_needs_level_6() {
     use crate::config::share::RETRY_BACKOFF;
     let mut machine = begun(cluster(1));
-    for (level, refusal) in [(5, Some(Code::InvalidConfig)), (6, None)] {
+    for (level, rejection) in [(5, Some(Code::InvalidConfig)), (6, None)] {
         let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level, may_lower: false };
         apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
-        assert_eq!(change(&mut machine, &group("g"), RETRY_BACKOFF, Some("1000")), refusal);
+        assert_eq!(change(&mut machine, &group("g"), RETRY_BACKOFF, Some("1000")), rejection);
         let described = machine.image().configs().describe_named(&group("g"), None);
         assert_eq!(described.iter().any(|key| key.name == RETRY_BACKOFF), level == 6);
     }

@@ -118,7 +118,7 @@ fn add_user(name: &str) -> SecurityChange {
 }
 
 #[test]
-fn full_lists_refuse_more_rules_and_can_still_revoke() {
+fn full_lists_reject_more_rules_and_can_still_revoke() {
     let mut security = security::Security::default();
     let grant = |vhost: usize| Grant { read: "r".repeat(1_024), ..Grant::of_everything("ann", &vhost.to_string()) };
     let code = |result: Result<(), Error>| result.map_err(|error| error.code);

@@ -1,6 +1,6 @@
 //! The arguments of a queue: read from what a client sent, compared when a queue is declared again.
 //! Holds only the arguments that have an effect; `declared` keeps all of them.
-//! Invariant: a known argument with a wrong value is refused by name.
+//! Invariant: a known argument with a wrong value is rejected by name.
 
 use std::collections::BTreeMap;
 
@@ -38,9 +38,9 @@ pub enum Overflow {
     /// The oldest message goes.
     #[default]
     DropHead,
-    /// The new message is refused.
+    /// The new message is rejected.
     RejectPublish,
-    /// The new message is refused and dead-lettered.
+    /// The new message is rejected and dead-lettered.
     RejectPublishDlx,
 }
 

@@ -1,4 +1,4 @@
-//! Why a change of the topology is refused, in RabbitMQ's words: clients' tests read them.
+//! Why a change of the topology is rejected, in RabbitMQ's words: clients' tests read them.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ impl std::fmt::Display for EntityKind {
     }
 }
 
-/// A refusal, with its AMQP reply code in parentheses.
+/// A rejection, with its AMQP reply code in parentheses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TopologyError {
     /// The named resource does not exist (404; 530 for a virtual host).
@@ -74,7 +74,7 @@ impl TopologyError {
     }
 }
 
-/// As RabbitMQ prints a value in a refusal.
+/// As RabbitMQ prints a value in a rejection.
 pub(super) fn quoted(value: Option<impl std::fmt::Display>) -> String {
     value.map_or_else(|| "none".to_owned(), |value| format!("the value '{value}'"))
 }

@@ -88,13 +88,13 @@ impl LogKind {
 
 /// The kind of a log forbids an operation. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KindRefusal {
+pub struct KindRejection {
     kind: LogKind,
     name: String,
     operation: LogOperation,
 }
 
-impl fmt::Display for KindRefusal {
+impl fmt::Display for KindRejection {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, name, operation } = self;
         let why = if *operation == LogOperation::RedisUseConsumer {
@@ -119,7 +119,7 @@ impl fmt::Display for KindRefusal {
     }
 }
 
-impl std::error::Error for KindRefusal {}
+impl std::error::Error for KindRejection {}
 
 impl Image {
     /// Whether the operation takes effect on the log of this queue or stream.
@@ -137,11 +137,11 @@ impl Image {
     ///
     /// # Errors
     /// The kind of the log forbids the operation.
-    pub fn check_kind(&self, queue: &Queue, operation: LogOperation) -> Result<(), KindRefusal> {
+    pub fn check_kind(&self, queue: &Queue, operation: LogOperation) -> Result<(), KindRejection> {
         if self.allows(queue, operation) {
             return Ok(());
         }
-        Err(KindRefusal { kind: queue.kind(), name: queue.name.clone(), operation })
+        Err(KindRejection { kind: queue.kind(), name: queue.name.clone(), operation })
     }
 
     /// Whether a transaction may write to a topic. The answer holds for the topic's life: a stream gets a topic of its
@@ -149,7 +149,7 @@ impl Image {
     ///
     /// # Errors
     /// The topic is a stream's own.
-    pub fn check_transactional(&self, topic: &Topic) -> Result<(), KindRefusal> {
+    pub fn check_transactional(&self, topic: &Topic) -> Result<(), KindRejection> {
         self.queue_of_topic(topic.id).map_or(Ok(()), |log| self.check_kind(log, LogOperation::KafkaTransaction))
     }
 }
@@ -185,7 +185,7 @@ mod tests {
         }
     }
 
-    fn refusal(image: &Image, queue: &Queue, operation: LogOperation) -> String {
+    fn rejection(image: &Image, queue: &Queue, operation: LogOperation) -> String {
         image.check_kind(queue, operation).unwrap_err().to_string()
     }
 
@@ -194,7 +194,7 @@ mod tests {
         let image = Image::default();
         let bucket = log("KV_limits", Some(Origin::Nats));
         for operation in [RedisTrim, RedisSetId, RedisDelete, AmqpDelete] {
-            assert!(refusal(&image, &bucket, operation).starts_with("bucket 'KV_limits' belongs to NATS"));
+            assert!(rejection(&image, &bucket, operation).starts_with("bucket 'KV_limits' belongs to NATS"));
             assert!(image.allows(&log("KV_limits", Some(Origin::Redis)), operation), "a name makes no bucket");
         }
         assert!(image.allows(&bucket, NatsChange));
@@ -212,7 +212,7 @@ mod tests {
 
         for operation in [RedisTrim, RedisSetId, RedisDelete, AmqpDelete] {
             assert!(open.allows(&stream, operation));
-            assert!(refusal(&sealed, &stream, operation).starts_with("JetStream stream 'orders' is sealed"));
+            assert!(rejection(&sealed, &stream, operation).starts_with("JetStream stream 'orders' is sealed"));
         }
         assert!(sealed.allows(&stream, NatsChange));
     }
@@ -225,7 +225,7 @@ mod tests {
         for operation in REDIS_CHANGES {
             assert!(image.allows(&own, operation));
             for shared in [&taken_over, &log("jobs", None), &log("orders", Some(Origin::Partition))] {
-                assert!(refusal(&image, shared, operation).contains("its own topic"));
+                assert!(rejection(&image, shared, operation).contains("its own topic"));
             }
         }
         assert!(image.allows(&own, GovernTopic) && !image.allows(&taken_over, GovernTopic));
@@ -241,7 +241,9 @@ mod tests {
         }
         for origin in [Origin::Amqp, Origin::Redis, Origin::Nats, Origin::RedisStrings] {
             for name in ["events", "KV_limits"] {
-                assert!(refusal(&image, &log(name, Some(origin)), KafkaTransaction).contains("write to a plain topic"));
+                assert!(
+                    rejection(&image, &log(name, Some(origin)), KafkaTransaction).contains("write to a plain topic")
+                );
             }
         }
     }

@@ -12,7 +12,7 @@ use crate::stream::OrderedBy;
 const ORDERED_BY: &str = "x-ordered-by";
 
 impl QueueSpec {
-    /// `None` also for a value that a declaration would be refused for, which an earlier release may have stored.
+    /// `None` also for a value that a declaration would be rejected for, which an earlier release may have stored.
     pub fn ordered_by(&self) -> Option<OrderedBy> {
         self.order(self.order_argument()?).ok()
     }
@@ -94,7 +94,7 @@ mod tests {
     fn order_is_refused_below_level_4() {
         let new = NewQueue { name: "jobs".to_owned(), spec: spec("key"), topic: TopicId([1; 16]), server_named: false };
         let change = TopologyChange::DeclareQueue(new);
-        let refusal = ControllerMachine::new().image().check_order(DEFAULT_VHOST, &change).unwrap_err();
-        assert!(refusal.to_string().contains("flotilla cluster features finalize"), "{refusal}");
+        let rejection = ControllerMachine::new().image().check_order(DEFAULT_VHOST, &change).unwrap_err();
+        assert!(rejection.to_string().contains("flotilla cluster features finalize"), "{rejection}");
     }
 }

@@ -276,7 +276,7 @@ pub(super) fn drop_owned(
 }
 
 /// A queue has one partition for ever.
-pub(in crate::controller) fn refuse_growth(image: &Image, topic: &Topic) -> Result<(), Error> {
+pub(in crate::controller) fn reject_growth(image: &Image, topic: &Topic) -> Result<(), Error> {
     match image.queue_of_topic(topic.id) {
         Some(queue) => {
             let message = format!("Topic '{}' belongs to queue '{}', which has one partition.", topic.name, queue.name);

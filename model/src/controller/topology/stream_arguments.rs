@@ -52,7 +52,7 @@ pub(super) fn check_age(args: &Args, name: &str) -> Result<(), TopologyError> {
     args.get(name).map_or(Ok(()), |age| age_ms(name, age).map(drop))
 }
 
-/// Refuses the flags and arguments that a stream could not honour.
+/// Rejects the flags and arguments that a stream could not honour.
 pub(super) fn check_stream(vhost: &str, new: &NewQueue, declared: &Args) -> Result<(), TopologyError> {
     let refused = |what: String| {
         Err(TopologyError::Precondition(format!("invalid {what} for stream '{}' in vhost '{vhost}'", new.name)))

@@ -50,7 +50,7 @@ pub struct NewStream {
     pub queue: NewQueue,
     pub declared: Args,
     pub origin: Origin,
-    /// Otherwise the declaration is refused where a topic has the stream's name.
+    /// Otherwise the declaration is rejected where a topic has the stream's name.
     pub may_take_topic: bool,
 }
 

@@ -114,7 +114,7 @@ impl<'a> StreamCatalog<'a> {
         subjects.find(|pattern| subject::binding_key(pattern) == binding.key)
     }
 
-    /// Refuses a binding or an unbinding that would change the subjects of a stream.
+    /// Rejects a binding or an unbinding that would change the subjects of a stream.
     pub fn check_not_subject(self, vhost: &str, binding: &Binding) -> Result<(), TopologyError> {
         let Destination::Queue(name) = &binding.destination else { return Ok(()) };
         let queue = self.image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));

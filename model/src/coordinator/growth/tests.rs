@@ -87,24 +87,24 @@ fn an_id_that_is_too_long_is_refused_unless_it_is_there() {
     let admit = |machine: &CoordinatorMachine, command| machine.admit(&command, &mut Tally::default()).map(drop);
     assert_eq!(admit(&machine, commit(&longest, 0, 0)), Ok(()));
     for command in [commit(&longer, 0, 0), join(&longer, "m", 0)] {
-        assert_eq!(admit(&machine, command), Err(GrowthRefusal::GroupId));
+        assert_eq!(admit(&machine, command), Err(GrowthRejection::GroupId));
     }
     for command in [join("g", &longer, 0), beat(&longer, JOINS)] {
-        assert_eq!(admit(&machine, command), Err(GrowthRefusal::MemberId));
+        assert_eq!(admit(&machine, command), Err(GrowthRejection::MemberId));
     }
     machine.apply(NOW, commit(&longer, 0, 0));
     assert_eq!(admit(&machine, commit(&longer, 1, 0)), Ok(()), "an old group goes on");
 }
 
 #[test]
-fn a_full_shard_refuses_what_begins_and_lets_the_rest_go_on() {
+fn a_full_shard_rejects_what_begins_and_lets_the_rest_go_on() {
     let mut machine = filled(SHARD_BYTES_MAX >> 20);
     machine.apply(NOW, join("old", "m", 10));
     let mut tally = Tally::default();
     let mut admit = |command: &Command| machine.admit(command, &mut tally).map(drop);
-    assert_eq!(admit(&commit("new", 0, 0)), Err(GrowthRefusal::Full(Code::InvalidCommitOffsetSize)));
-    assert_eq!(admit(&join("new", "m", 10)), Err(GrowthRefusal::Full(Code::GroupMaxSizeReached)));
-    assert_eq!(admit(&beat("m", JOINS)), Err(GrowthRefusal::Full(Code::GroupMaxSizeReached)));
+    assert_eq!(admit(&commit("new", 0, 0)), Err(GrowthRejection::Full(Code::InvalidCommitOffsetSize)));
+    assert_eq!(admit(&join("new", "m", 10)), Err(GrowthRejection::Full(Code::GroupMaxSizeReached)));
+    assert_eq!(admit(&beat("m", JOINS)), Err(GrowthRejection::Full(Code::GroupMaxSizeReached)));
     let assignments = vec![Part { member: "m".to_owned(), bytes: vec![0; 1_000], topic_partitions: None }];
     let sync = Sync { who: who("old", "m", 1), protocol_type: None, protocol: None, assignments };
     let goes_on = [
@@ -127,7 +127,7 @@ fn above_the_last_bound_nothing_grows_until_something_goes() {
     let mut tally = Tally::default();
     assert_eq!(
         machine.admit(&commit("full", -1, 1_000), &mut tally),
-        Err(GrowthRefusal::Full(Code::InvalidCommitOffsetSize))
+        Err(GrowthRejection::Full(Code::InvalidCommitOffsetSize))
     );
     assert_eq!(machine.admit(&commit("full", 0, 1_000), &mut tally), Ok(0), "an existing offset may change");
     let gone = Command::DeleteOffsets {

@@ -234,8 +234,8 @@ impl Client {
         self.reads.clear();
     }
 
-    fn suffers(&mut self, refusal: Option<Code>) {
-        match refusal {
+    fn suffers(&mut self, rejection: Option<Code>) {
+        match rejection {
             None => {}
             Some(Code::RebalanceInProgress) => self.stage = Stage::Joins,
             Some(Code::IllegalGeneration) => {

@@ -125,8 +125,8 @@ fn requests_of_other_kinds_are_refused_as_in_kafka_and_change_nothing() {
     for epoch in [JOINS, LEAVES] {
         shard.beat("a", epoch).unwrap();
         let before = shard.0.clone();
-        for (command, refusal) in cases.clone() {
-            assert_eq!(shard.apply(command), refusal);
+        for (command, rejection) in cases.clone() {
+            assert_eq!(shard.apply(command), rejection);
         }
         assert_eq!(shard.0.heartbeat(&who("g", "a", 1)), Err(unknown));
         assert_eq!(shard.0, before);

@@ -1,4 +1,4 @@
-//! The commands of Kafka's transactions, with their replies and refusals.
+//! The commands of Kafka's transactions, with their replies and rejections.
 //! The names of fields and variants are stored (ADR 019).
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ pub enum TransactionCommand {
     Change {
         id: String,
         /// The number of a transaction whose markers are all applied. It is completed first, even if `change` is
-        /// refused.
+        /// rejected.
         completed: Option<u64>,
         change: TransactionChange,
     },
@@ -38,7 +38,7 @@ pub enum TransactionCommand {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionChange {
-    /// Kafka's InitProducerId. It aborts an open transaction, and is then refused with `ConcurrentTransactions`.
+    /// Kafka's InitProducerId. It aborts an open transaction, and is then rejected with `ConcurrentTransactions`.
     Init(InitProducer),
     /// Kafka's AddPartitionsToTxn and AddOffsetsToTxn. The first one opens the transaction.
     Add { producer: ProducerEpoch, participants: Participants },
@@ -129,7 +129,7 @@ pub struct Changed {
     pub number: u64,
 }
 
-/// Why a request of a transaction is refused. Variants are only ever added at the end.
+/// Why a request of a transaction is rejected. Variants are only ever added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TransactionCode {
     #[error("a transactional id or group id must be 1 to 1024 bytes long")]

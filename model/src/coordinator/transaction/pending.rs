@@ -22,7 +22,7 @@ pub(in crate::coordinator) struct PendingOffsets {
     pub(super) offsets: BTreeMap<String, Vec<PendingOffset>>,
     /// By producer id.
     open: BTreeMap<i64, OpenOffsets>,
-    /// The latest marker of each producer id, which refuses late commits.
+    /// The latest marker of each producer id, which rejects late commits.
     ended: BTreeMap<i64, Ended>,
 }
 
@@ -69,7 +69,7 @@ impl PendingOffsets {
         self.offsets.get(group).into_iter().flatten().map(|pending| pending.topic_partition).collect()
     }
 
-    /// Refuses a commit that comes after its transaction's marker, or after a later transaction's commit.
+    /// Rejects a commit that comes after its transaction's marker, or after a later transaction's commit.
     fn check(&self, producer: ProducerEpoch, number: u64) -> Result<(), TransactionCode> {
         let (open, ended) = (self.open.get(&producer.id), self.ended.get(&producer.id));
         if ended.is_some_and(|ended| producer.epoch < ended.next_epoch) {

@@ -13,7 +13,7 @@ use super::TransactionCode::{
 use super::*;
 use crate::assign::TopicPartition;
 use crate::coordinator::growth::tests::counted;
-use crate::coordinator::{Code, Command, Commit, GrowthRefusal, Offset, Who};
+use crate::coordinator::{Code, Command, Commit, GrowthRejection, Offset, Who};
 use crate::ids::{PartitionIndex, TopicId};
 use crate::limits::{SHARD_BYTES_LAST, TRANSACTION_PARTICIPANTS_MAX, TRANSACTIONAL_IDS_PER_SHARD};
 use crate::named::Named;
@@ -149,7 +149,7 @@ impl Shard {
         self.known().state.name()
     }
 
-    fn admit(&self, command: &Command) -> Result<(), GrowthRefusal> {
+    fn admit(&self, command: &Command) -> Result<(), GrowthRejection> {
         self.machine.admit(command, &mut Tally::default()).map(drop)
     }
 }
@@ -380,7 +380,7 @@ fn ids_and_participants_are_bounded() {
     let mut shard = Shard::ongoing(0);
     let new_id = |id: &str| of_id(id, TransactionChange::Init(init(None, 9)));
     let add = |participants| of_id(ID, TransactionChange::Add { producer: pair(1, 0), participants });
-    let refused = |code| Err(GrowthRefusal::Transaction(code));
+    let refused = |code| Err(GrowthRejection::Transaction(code));
     assert_eq!(shard.admit(&new_id("")), refused(InvalidId));
     assert_eq!(shard.admit(&new_id(&"x".repeat(1_025))), refused(InvalidId));
     assert_eq!(shard.admit(&new_id(&"x".repeat(1_024))), Ok(()));
@@ -404,7 +404,7 @@ fn a_full_shard_still_ends_its_transactions() {
     let mut admit = |command: Command| shard.machine.admit(&command, &mut full);
 
     let add = TransactionChange::Add { producer: pair(1, 0), participants: group() };
-    assert_eq!(admit(of_id(ID, add)), Err(GrowthRefusal::Transaction(Full)));
+    assert_eq!(admit(of_id(ID, add)), Err(GrowthRejection::Transaction(Full)));
     let end = TransactionChange::End(ending(pair(1, 0), Committed, TV2));
     for change in [end, TransactionChange::Abort { number: 2 }, TransactionChange::Init(init(None, 9))] {
         assert_eq!(admit(of_id(ID, change)), Ok(0));

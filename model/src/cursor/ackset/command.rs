@@ -209,14 +209,14 @@ pub enum Reply {
     /// The number of messages that the command changed.
     Changed(u64),
     /// For `Settle`: the number of messages that each settlement changed.
-    Settled(Vec<Result<u64, AckSetRefusal>>),
+    Settled(Vec<Result<u64, AckSetRejection>>),
     /// For `Resolve`: the dead letters of the message.
     Resolved(Vec<DeadLetter>),
 }
 
 /// Why a command, or one settlement, changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum AckSetRefusal {
+pub enum AckSetRejection {
     /// A range is empty or lies beyond the end of the log.
     #[error("an offset range is empty or beyond the end of the log")]
     Ranges,

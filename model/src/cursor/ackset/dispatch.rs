@@ -218,7 +218,7 @@ impl Dispatch {
         true
     }
 
-    /// Call this when the settlement of these messages is applied or refused. Those still live can be delivered again.
+    /// Call this when the settlement of these messages is applied or rejected. Those still live can be delivered again.
     pub fn applied(&mut self, ranges: impl IntoIterator<Item = (i64, i64)>) {
         for (from, to) in ranges {
             self.finished(from, to);

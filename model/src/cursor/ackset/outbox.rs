@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{AckSetRefusal, CursorId, DeadLetter, Reason};
+use super::command::{AckSetRejection, CursorId, DeadLetter, Reason};
 use crate::check;
 use crate::limits;
 
@@ -69,8 +69,8 @@ impl Outbox {
         index: u64,
         offset: i64,
         targets: &[CursorId],
-    ) -> Result<Vec<DeadLetter>, AckSetRefusal> {
-        let dead = self.dead.get_mut(&offset).ok_or(AckSetRefusal::NotDead)?;
+    ) -> Result<Vec<DeadLetter>, AckSetRejection> {
+        let dead = self.dead.get_mut(&offset).ok_or(AckSetRejection::NotDead)?;
         if let Some(letters) = &dead.letters {
             return Ok(letters.clone());
         }
@@ -78,7 +78,7 @@ impl Outbox {
         let new = targets.iter().filter(|target| !self.sequences.contains_key(target)).count();
         let fits = targets.len() <= limits::DEAD_TARGETS_MAX && self.sequences.len() + new <= limits::TARGETS_MAX;
         if distinct.len() < targets.len() || !fits {
-            return Err(AckSetRefusal::Targets);
+            return Err(AckSetRejection::Targets);
         }
         let number = |target: &CursorId| {
             let begun = || Sequence { last: before(index), pending: BTreeMap::new() };

@@ -1,6 +1,6 @@
 //! The rows in which an ack-set cursor is stored and snapshotted. Each apply writes the rows that it changed; a row
 //! covers at most 64K offsets. Invariant: the cursor restored from the last row of each key equals the cursor that
-//! wrote them. Inconsistent rows are refused as a whole, never repaired.
+//! wrote them. Inconsistent rows are rejected as a whole, never repaired.
 
 use std::collections::BTreeSet;
 

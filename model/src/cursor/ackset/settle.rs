@@ -1,24 +1,24 @@
 //! Applies the commands that publish, settle, requeue and dead-letter messages.
-//! Invariants: a late settlement never changes a settled or dead message; a refused settlement changes nothing; an
-//! acknowledgement is never refused for lack of memory, because it frees memory in the end.
+//! Invariants: a late settlement never changes a settled or dead message; a rejected settlement changes nothing; an
+//! acknowledgement is never rejected for lack of memory, because it frees memory in the end.
 
 use super::AckSet;
-use super::command::{AckSetRefusal, CursorId, Fact, Ranges, Reason, Settlement, Verdict};
+use super::command::{AckSetRejection, CursorId, Fact, Ranges, Reason, Settlement, Verdict};
 use super::rows::Key;
 use crate::apply::At;
 use crate::{check, limits};
 
 impl AckSet {
-    pub(super) fn publish(&mut self, at: At, next: i64, facts: &[Fact]) -> Result<u64, AckSetRefusal> {
+    pub(super) fn publish(&mut self, at: At, next: i64, facts: &[Fact]) -> Result<u64, AckSetRejection> {
         let next = next.max(self.state.next);
         let ascend = facts.is_sorted_by(|a, b| a.offset < b.offset);
         let within =
             facts.first().is_none_or(|first| first.offset >= 0) && facts.last().is_none_or(|last| last.offset < next);
         if !ascend || !within {
-            return Err(AckSetRefusal::Facts);
+            return Err(AckSetRejection::Facts);
         }
         if facts.len() > limits::CURSOR_FACTS_MAX {
-            return Err(AckSetRefusal::TooMany);
+            return Err(AckSetRejection::TooMany);
         }
         self.has_room(facts.len())?;
         self.state.next = next;
@@ -39,8 +39,8 @@ impl AckSet {
         fact.expires_at.into_iter().for_each(|time| self.expiry.insert(offset, time));
     }
 
-    pub(super) fn settle(&mut self, at: At, settlement: &Settlement) -> Result<u64, AckSetRefusal> {
-        let ranges = settlement.ranges.within(self.state.next).ok_or(AckSetRefusal::Ranges)?;
+    pub(super) fn settle(&mut self, at: At, settlement: &Settlement) -> Result<u64, AckSetRejection> {
+        let ranges = settlement.ranges.within(self.state.next).ok_or(AckSetRejection::Ranges)?;
         match settlement.verdict {
             Verdict::Accept => Ok(ranges.iter().map(|(from, to)| self.finish(*from, *to)).sum()),
             Verdict::Reject(reason) if !self.config.dead_letters => {
@@ -150,11 +150,11 @@ impl AckSet {
         at: At,
         offset: i64,
         targets: &[CursorId],
-    ) -> Result<Vec<super::DeadLetter>, AckSetRefusal> {
+    ) -> Result<Vec<super::DeadLetter>, AckSetRejection> {
         // A full cursor with no dead letter to send must still resolve, or its outbox would never drain.
         let room = self.bytes() < limits::CURSOR_BYTES_MAX || self.outbox.letters() == 0;
         if !room {
-            return Err(AckSetRefusal::Full);
+            return Err(AckSetRejection::Full);
         }
         let letters = self.outbox.resolve(at.index, offset, targets)?;
         self.touched.insert(Key::Dead(offset));
@@ -163,9 +163,9 @@ impl AckSet {
         Ok(letters)
     }
 
-    pub(super) fn sent(&mut self, target: CursorId, through: u64) -> Result<u64, AckSetRefusal> {
+    pub(super) fn sent(&mut self, target: CursorId, through: u64) -> Result<u64, AckSetRejection> {
         if self.outbox.last(target).is_none_or(|last| through > last) {
-            return Err(AckSetRefusal::Number);
+            return Err(AckSetRejection::Number);
         }
         let sent = self.outbox.sent(target, through);
         Ok(self.settle_sent(sent))
@@ -192,10 +192,10 @@ impl AckSet {
         changed
     }
 
-    pub(super) fn purge(&mut self, to: i64, keep: &Ranges) -> Result<u64, AckSetRefusal> {
-        let keep = keep.within(self.state.next).ok_or(AckSetRefusal::Ranges)?;
+    pub(super) fn purge(&mut self, to: i64, keep: &Ranges) -> Result<u64, AckSetRejection> {
+        let keep = keep.within(self.state.next).ok_or(AckSetRejection::Ranges)?;
         if !(0..=self.state.next).contains(&to) {
-            return Err(AckSetRefusal::OutOfRange);
+            return Err(AckSetRejection::OutOfRange);
         }
         let (mut from, mut purged) = (self.state.floor, 0);
         for (kept, end) in keep.into_iter().filter(|(kept, _)| *kept < to).chain([(to, to)]) {
@@ -205,9 +205,9 @@ impl AckSet {
         Ok(purged)
     }
 
-    pub(super) fn seek(&mut self, to: i64) -> Result<u64, AckSetRefusal> {
+    pub(super) fn seek(&mut self, to: i64) -> Result<u64, AckSetRejection> {
         if !(0..=self.state.next).contains(&to) {
-            return Err(AckSetRefusal::OutOfRange);
+            return Err(AckSetRejection::OutOfRange);
         }
         let to = to.max(self.state.start);
         let skipped = self.finish(self.state.floor, to);
@@ -217,9 +217,9 @@ impl AckSet {
         Ok(skipped + again)
     }
 
-    pub(super) fn move_start(&mut self, start: i64) -> Result<u64, AckSetRefusal> {
+    pub(super) fn move_start(&mut self, start: i64) -> Result<u64, AckSetRejection> {
         if !(0..=self.state.next).contains(&start) {
-            return Err(AckSetRefusal::OutOfRange);
+            return Err(AckSetRejection::OutOfRange);
         }
         self.state.start = self.state.start.max(start);
         let start = self.state.start;
@@ -234,10 +234,10 @@ impl AckSet {
     }
 
     /// The offsets of `ranges` that are neither settled nor dead.
-    fn live_of(&self, ranges: &[(i64, i64)]) -> Result<Vec<i64>, AckSetRefusal> {
+    fn live_of(&self, ranges: &[(i64, i64)]) -> Result<Vec<i64>, AckSetRejection> {
         let span = ranges.iter().map(|(from, to)| (to - from) as u64).fold(0, u64::saturating_add);
         if span > limits::CURSOR_SETTLE_MAX as u64 {
-            return Err(AckSetRefusal::TooMany);
+            return Err(AckSetRejection::TooMany);
         }
         let open = ranges.iter().flat_map(|(from, to)| self.done.gaps((*from).max(self.state.floor), *to));
         Ok(open.flat_map(|(from, to)| from..to).filter(|offset| !self.outbox.dead.contains_key(offset)).collect())
@@ -258,9 +258,9 @@ impl AckSet {
     /// An append asks before it assigns offsets.
     ///
     /// # Errors
-    /// [`AckSetRefusal::Full`].
-    pub fn has_room(&self, messages: usize) -> Result<(), AckSetRefusal> {
+    /// [`AckSetRejection::Full`].
+    pub fn has_room(&self, messages: usize) -> Result<(), AckSetRejection> {
         let after = self.bytes().saturating_add(messages.saturating_mul(limits::CURSOR_MESSAGE_BYTES));
-        if messages > 0 && after > limits::CURSOR_BYTES_MAX { Err(AckSetRefusal::Full) } else { Ok(()) }
+        if messages > 0 && after > limits::CURSOR_BYTES_MAX { Err(AckSetRejection::Full) } else { Ok(()) }
     }
 }

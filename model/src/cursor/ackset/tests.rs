@@ -87,7 +87,7 @@ struct Run {
 }
 
 impl Run {
-    fn apply(&mut self, leader_ts: i64, command: Command) -> (Result<Reply, AckSetRefusal>, Vec<Row>) {
+    fn apply(&mut self, leader_ts: i64, command: Command) -> (Result<Reply, AckSetRejection>, Vec<Row>) {
         let mut rows = Vec::new();
         let result = self.cursor.apply(at(leader_ts), command, &mut rows);
         self.rows.extend(rows.iter().map(|row| (row.key, row.clone())));
@@ -237,12 +237,12 @@ fn the_cursor_state_is_bounded_and_accepts_still_succeed() {
     let (refused, rows) = run.apply(0, release(2_000));
     assert_eq!(
         (refused, rows.len()),
-        (Ok(Reply::Settled(vec![Err(AckSetRefusal::Full)])), 1),
+        (Ok(Reply::Settled(vec![Err(AckSetRejection::Full)])), 1),
         "but for the counters no row"
     );
     let next = 1 + (1 << 40);
     let facts = (0..2_000).map(|offset| Fact { offset, priority: Some(1), ..Fact::default() }).collect();
-    assert_eq!(run.apply(0, Command::Publish { next, facts }).0, Err(AckSetRefusal::Full));
+    assert_eq!(run.apply(0, Command::Publish { next, facts }).0, Err(AckSetRejection::Full));
     assert_eq!(run.apply(0, Command::Publish { next, facts: vec![] }).0, Ok(Reply::Changed(0)));
     assert!(run.cursor.bytes() <= limits::CURSOR_BYTES_MAX);
     run.apply(0, accept([(0, next)])).0.unwrap();
@@ -256,15 +256,15 @@ fn more_than_a_command_may_say_changes_nothing() {
     let much = Ranges::of([(0, 1 << 17)]);
     let settle = |verdict| Command::Settle(vec![Settlement { verdict, ranges: much.clone() }]);
     let release = run.apply(0, settle(Verdict::Release { counted: true, delay_ms: None })).0;
-    assert_eq!(release, Ok(Reply::Settled(vec![Err(AckSetRefusal::TooMany)])));
+    assert_eq!(release, Ok(Reply::Settled(vec![Err(AckSetRejection::TooMany)])));
     let fact = |offset| Fact { offset, ..Fact::default() };
     let facts = (0..=limits::CURSOR_FACTS_MAX as i64).map(fact).collect();
-    assert_eq!(run.apply(0, Command::Publish { next: 1 << 20, facts }).0, Err(AckSetRefusal::TooMany));
+    assert_eq!(run.apply(0, Command::Publish { next: 1 << 20, facts }).0, Err(AckSetRejection::TooMany));
     let backwards = Command::Publish { next: 0, facts: vec![fact(4), fact(3)] };
-    assert_eq!(run.apply(0, backwards).0, Err(AckSetRefusal::Facts));
+    assert_eq!(run.apply(0, backwards).0, Err(AckSetRejection::Facts));
     let beyond = Command::Publish { next: 0, facts: vec![fact(1 << 20)] };
-    assert_eq!(run.apply(0, beyond).0, Err(AckSetRefusal::Facts));
-    assert_eq!(run.apply(0, accept([(0, (1 << 20) + 1)])).0, Ok(Reply::Settled(vec![Err(AckSetRefusal::Ranges)])));
+    assert_eq!(run.apply(0, beyond).0, Err(AckSetRejection::Facts));
+    assert_eq!(run.apply(0, accept([(0, (1 << 20) + 1)])).0, Ok(Reply::Settled(vec![Err(AckSetRejection::Ranges)])));
     assert_eq!(run.cursor, before);
 }
 
@@ -291,7 +291,7 @@ fn rows_that_no_cursor_wrote_are_refused() {
     let good: Vec<Row> = run.cursor.rows();
     assert_eq!(AckSet::from_rows(good.clone()), Ok(run.cursor));
     assert_eq!(good.len(), 10, "{good:?}");
-    // A snapshot is refused if it lacks a row that other rows depend on.
+    // A snapshot is rejected if it lacks a row that other rows depend on.
     for (key, breach) in
         [(Key::State, InvariantId::CursorFloor), (Key::Last(place("2.0")), InvariantId::DeadLetterOnce)]
     {

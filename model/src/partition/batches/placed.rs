@@ -8,12 +8,12 @@ use super::Appending;
 use crate::apply::At;
 use crate::command::Payload;
 use crate::cursor::{Appended, MessageMeta};
-use crate::mirror::{Mirror, MirrorPhase, MirrorRefusal, Placement};
+use crate::mirror::{Mirror, MirrorPhase, MirrorRejection, Placement};
 use crate::partition::load::OFFSET_MAX;
 use crate::partition::mirror::{follow_start, state_at};
 use crate::partition::{DeadBatch, Out, PartitionMachine, Reply, Write};
 use crate::record::{self, BatchFacts};
-use crate::stream::{self, Audience, Condition, StreamRefusal, Ttl, WantedId};
+use crate::stream::{self, Audience, Condition, StreamRejection, Ttl, WantedId};
 
 struct Placed<'a> {
     bytes: &'a [u8],
@@ -54,7 +54,7 @@ pub(super) fn append(
         out.writes.push(Write::MarkersEnd(end));
     }
     log.finish_append(at, entry, out);
-    Reply::Stream(vec![outcome.map(stream::Reply::Changed).map_err(StreamRefusal::Mirror)])
+    Reply::Stream(vec![outcome.map(stream::Reply::Changed).map_err(StreamRejection::Mirror)])
 }
 
 /// Returns the log's next state, and the batches that are new.
@@ -62,10 +62,10 @@ fn judge<'a>(
     log: &PartitionMachine,
     batches: &'a [Bytes],
     placement: Placement,
-) -> Result<(Mirror, Vec<Placed<'a>>), MirrorRefusal> {
+) -> Result<(Mirror, Vec<Placed<'a>>), MirrorRejection> {
     let mirror = state_at(log, placement.epoch)?;
     if mirror.phase != MirrorPhase::Copying {
-        return Err(MirrorRefusal::WrongPhase(mirror.phase));
+        return Err(MirrorRejection::WrongPhase(mirror.phase));
     }
 
     let is_stream = log.stream.has_head();
@@ -73,7 +73,7 @@ fn judge<'a>(
     let mut end = placement.from;
     for bytes in batches {
         let base_offset = record::base_offset(bytes).unwrap_or(end);
-        let misplaced = MirrorRefusal::Misplaced { offset: base_offset };
+        let misplaced = MirrorRejection::Misplaced { offset: base_offset };
         // A stream counts its records by their offsets, so it must know every gap.
         let facts = if is_stream { BatchFacts::read(bytes) } else { BatchFacts::read_thinned(bytes) };
         let facts = facts.map_err(|_| misplaced)?;
@@ -90,13 +90,13 @@ fn judge<'a>(
         return Ok((mirror, Vec::new()));
     }
     if placement.from != next {
-        return Err(MirrorRefusal::WrongEnd { end: next });
+        return Err(MirrorRejection::WrongEnd { end: next });
     }
 
     let first = placed.first().filter(|_| is_empty_stream(log)).map_or(next, |first| first.base_offset);
     let stores_gaps = is_stream || log.cursors().next().is_some();
     if stores_gaps && !stream::mirror::has_room(&log.stream, end.abs_diff(first)) {
-        return Err(MirrorRefusal::Full);
+        return Err(MirrorRejection::Full);
     }
     Ok((mirror, placed))
 }

@@ -102,17 +102,17 @@ fn each_command_of_a_batch_is_answered_and_none_reaches_beyond_the_log() {
             CursorCommand::Close { cursor: 2 },
         ],
     );
-    let refused = |refusal: AckSetRefusal| Err(CursorRefusal::Refused(refusal));
+    let refused = |rejection: AckSetRejection| Err(CursorRejection::Refused(rejection));
     let settled = Ok(Reply::Settled(vec![Ok(2)]));
     let said = Ok(Reply::Changed(1));
     let want = [
-        Err(CursorRefusal::NoCursor),
+        Err(CursorRejection::NoCursor),
         Ok(Reply::Changed(5)),
         settled,
         said,
-        refused(AckSetRefusal::OutOfRange),
-        refused(AckSetRefusal::OutOfRange),
-        Err(CursorRefusal::NoCursor),
+        refused(AckSetRejection::OutOfRange),
+        refused(AckSetRejection::OutOfRange),
+        Err(CursorRejection::NoCursor),
     ];
     assert_eq!(replies, want);
     let state = *log.machine.cursor(1).unwrap().state();
@@ -124,7 +124,7 @@ fn each_command_of_a_batch_is_answered_and_none_reaches_beyond_the_log() {
     for cursor in 1..=most {
         assert!(open(&mut log, cursor, Config::default()).is_ok());
     }
-    assert_eq!(open(&mut log, 0, Config::default()), refused(AckSetRefusal::TooMany));
+    assert_eq!(open(&mut log, 0, Config::default()), refused(AckSetRejection::TooMany));
     assert!(open(&mut log, most, Config::default()).is_ok(), "reopening adds no cursor");
 }
 
@@ -431,8 +431,8 @@ impl World {
     fn run(&mut self, cursor: u32, command: Command) {
         let at = self.at();
         let expected = match self.cursors.get_mut(&cursor) {
-            Some(set) => set.apply(at, command.clone(), &mut Vec::new()).map_err(CursorRefusal::Refused),
-            None => Err(CursorRefusal::NoCursor),
+            Some(set) => set.apply(at, command.clone(), &mut Vec::new()).map_err(CursorRejection::Refused),
+            None => Err(CursorRejection::NoCursor),
         };
         assert_eq!(ask(&mut self.log, vec![run(cursor, command)]), [expected]);
     }
@@ -491,7 +491,7 @@ impl World {
             }
             Step::Open(cursor, _) if self.is_one_too_many(*cursor) => {
                 let refused = open(&mut self.log, *cursor, Config::default());
-                assert_eq!(refused, Err(CursorRefusal::Refused(AckSetRefusal::TooMany)));
+                assert_eq!(refused, Err(CursorRejection::Refused(AckSetRejection::TooMany)));
             }
             Step::Open(cursor, config) => {
                 let extent = (self.log.machine.log_start(), self.log.machine.next_offset());

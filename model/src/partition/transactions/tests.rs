@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use crate::append::{AppendError, AppendReply, TransactionRefusal};
+use crate::append::{AppendError, AppendReply, TransactionRejection};
 use crate::command::{Flags, Payload};
 use crate::cursor::ackset::Config;
 use crate::cursor::{Batch, CursorCommand, MessageMeta};
@@ -76,8 +76,8 @@ fn ok(base_offset: i64) -> AppendReply {
     AppendReply::Ok { base_offset }
 }
 
-fn refused(refusal: TransactionRefusal) -> AppendReply {
-    AppendReply::Err(refusal.into())
+fn refused(rejection: TransactionRejection) -> AppendReply {
+    AppendReply::Err(rejection.into())
 }
 
 fn fenced(epoch: i16, current: i16) -> AppendReply {
@@ -151,10 +151,10 @@ fn a_batch_that_arrives_after_its_marker_opens_nothing() {
 
     let late = [first, batch(7, 0, 1), batch(7, 0, 1).beginning(5)];
     let retry = AppendReply::Duplicate { base_offset: 0 };
-    assert_eq!(send(&mut log, &late), [retry, UNVERIFIED, refused(TransactionRefusal::NotOpen)]);
+    assert_eq!(send(&mut log, &late), [retry, UNVERIFIED, refused(TransactionRejection::NotOpen)]);
 
     let overtaken = [marker(8, 6, Abort, 0), batch(8, 0, 0).beginning(6)];
-    assert_eq!(send(&mut log, &overtaken), [DEAD_MARKER, refused(TransactionRefusal::NotOpen)]);
+    assert_eq!(send(&mut log, &overtaken), [DEAD_MARKER, refused(TransactionRejection::NotOpen)]);
     assert_eq!(log.machine.last_stable_offset(), 2);
 }
 
@@ -166,7 +166,7 @@ fn the_markers_of_a_new_coordinator_succeed_and_end_no_later_transaction() {
     assert_eq!(send(&mut log, &[batch(7, 1, 0).beginning(9), end, batch(7, 1, 1)]), [ok(2), DEAD_MARKER, ok(3)]);
 
     let after = [marker(7, 9, Commit, 2), end, batch(7, 1, 2), batch(7, 2, 0).beginning(9)];
-    assert_eq!(send(&mut log, &after), [ok(4), DEAD_MARKER, fenced(1, 2), refused(TransactionRefusal::NotOpen)]);
+    assert_eq!(send(&mut log, &after), [ok(4), DEAD_MARKER, fenced(1, 2), refused(TransactionRejection::NotOpen)]);
     assert_eq!(read(&log), [(0, Aborted), (1, Marker), (2, Data), (3, Data), (4, Marker)]);
 }
 
@@ -176,11 +176,11 @@ fn nothing_joins_a_transaction_whose_marker_is_slow() {
     send(&mut log, &[batch(7, 0, 0).beginning(5)]);
     let next = batch(7, 1, 0);
     let early = [next, next.beginning(9), batch(7, 0, 1).beginning(9), next.outside()];
-    let unfinished = refused(TransactionRefusal::Unfinished);
-    assert_eq!(send(&mut log, &early), [UNVERIFIED, unfinished, unfinished, refused(TransactionRefusal::PlainBatch)]);
+    let unfinished = refused(TransactionRejection::Unfinished);
+    assert_eq!(send(&mut log, &early), [UNVERIFIED, unfinished, unfinished, refused(TransactionRejection::PlainBatch)]);
 
     let foreign = Sent { step: Some(Step::Begin(Begin { number: 5, shard: 2, digest: 1 })), ..batch(7, 0, 1) };
-    assert_eq!(send(&mut log, &[foreign]), [refused(TransactionRefusal::NotOpen)]);
+    assert_eq!(send(&mut log, &[foreign]), [refused(TransactionRejection::NotOpen)]);
 
     let gap = AppendReply::Err(AppendError::OutOfOrderSequence { first: 1, last: -1 });
     let in_time = [marker(7, 5, Commit, 1), batch(7, 1, 1).beginning(9), next.beginning(9)];
@@ -223,7 +223,7 @@ fn open_transactions_are_bounded_and_an_end_makes_room() {
 
     let (more, next) = (batch(0, 0, 0).beginning(6), log.machine.next_offset());
     let replies = send(&mut log, &[more, batch(1, 0, 1).beginning(5), marker(1, 5, Commit, 0), more]);
-    assert_eq!(replies, [refused(TransactionRefusal::TooMany), ok(next), ok(next + 1), ok(next + 2)]);
+    assert_eq!(replies, [refused(TransactionRejection::TooMany), ok(next), ok(next + 1), ok(next + 2)]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::retention::BUCKET;
 use super::*;
 
 const STEP: u64 = limits::FORGET_PER_APPLY_MAX as u64;
-const EXPIRED: IdRefusal = IdRefusal::Unmet(UnmetCondition::Expired);
+const EXPIRED: IdRejection = IdRejection::Unmet(UnmetCondition::Expired);
 
 impl Log {
     fn of_keys() -> Self {
@@ -30,7 +30,7 @@ impl Log {
         DeadlineCommand::Renew(Renewal { of, seen: self.generation_of(of), token: self.tokens, ttl_ms })
     }
 
-    fn run_deadline(&mut self, command: DeadlineCommand) -> Result<u64, StreamRefusal> {
+    fn run_deadline(&mut self, command: DeadlineCommand) -> Result<u64, StreamRejection> {
         self.run(Command::Deadline(command)).map(|reply| match reply {
             Reply::Changed(count) => count,
             other => panic!("{other:?}"),
@@ -66,7 +66,7 @@ fn a_renewal_wins_over_the_timer_and_a_late_one_changes_nothing() {
 fn an_expired_log_takes_no_record_no_cursor_and_no_renewal() {
     let mut log = Log::stream();
     let renewal = log.renewal_of(Expiring::Log, Some(100));
-    assert_eq!(Log::default().run_deadline(renewal.clone()), Err(StreamRefusal::NotOwnTopic));
+    assert_eq!(Log::default().run_deadline(renewal.clone()), Err(StreamRejection::NotOwnTopic));
     log.run_deadline(renewal).unwrap();
     log.append(1);
     log.run(Command::Trim { before: 1 }).unwrap();
@@ -74,8 +74,8 @@ fn an_expired_log_takes_no_record_no_cursor_and_no_renewal() {
     let renewal = log.renewal_of(Expiring::Log, None);
     log.expire_all([log.generation_of(Expiring::Log)]);
     assert_eq!(log.add(WantedId::Next), Err(EXPIRED));
-    assert_eq!(log.run_deadline(renewal), Err(StreamRefusal::Id(EXPIRED)));
-    assert_eq!(log.open("workers", Rules::default()), Err(StreamRefusal::Id(EXPIRED)));
+    assert_eq!(log.run_deadline(renewal), Err(StreamRejection::Id(EXPIRED)));
+    assert_eq!(log.open("workers", Rules::default()), Err(StreamRejection::Id(EXPIRED)));
     log.assert_restores();
 }
 
@@ -137,7 +137,7 @@ fn a_large_deletion_behind_an_old_record_leaves_no_deadline() {
 }
 
 #[test]
-fn a_full_log_refuses_only_new_keys_and_holds_as_many_as_the_manual_says() {
+fn a_full_log_rejects_only_new_keys_and_holds_as_many_as_the_manual_says() {
     let mut log = Log::of_keys();
     log.load(limits::STREAM_BYTES_MAX - limits::STREAM_BYTES_SPARE - 512 * 1024);
     let timed = |key| Condition { key: Some(key), ttl: Some(Ttl::Ms(100)), ..Condition::default() };

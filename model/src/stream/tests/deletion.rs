@@ -142,8 +142,8 @@ fn a_large_trim_takes_several_steps() {
 #[test]
 fn a_refused_deletion_acknowledges_nothing() {
     let sealed = Log::with(StreamLimits::default());
-    for (mut log, refusal) in
-        [(Log::default(), StreamRefusal::NotOwnTopic), (sealed, StreamRefusal::Id(UnmetCondition::Sealed.into()))]
+    for (mut log, rejection) in
+        [(Log::default(), StreamRejection::NotOwnTopic), (sealed, StreamRejection::Id(UnmetCondition::Sealed.into()))]
     {
         log.append(1);
         let cursor = log.open("c", Rules::default()).unwrap();
@@ -154,7 +154,7 @@ fn a_refused_deletion_acknowledges_nothing() {
         }
 
         let deletion = Deletion { ids: log.ids_at(&[0]), scope: DeleteScope::Pending(cursor), policy: KeepPending };
-        assert_eq!((log.run(Command::Delete(deletion)), log.view(cursor).pending), (Err(refusal), 1));
+        assert_eq!((log.run(Command::Delete(deletion)), log.view(cursor).pending), (Err(rejection), 1));
     }
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::partition::{MovedBatch, Relocation};
 use crate::record::{NO_HORIZON, thinned_batch};
 
-const SEALED: StreamRefusal = StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Sealed));
+const SEALED: StreamRejection = StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Sealed));
 
 /// Has the offsets 2 to 5, of which 3 is removed and 2 is pending.
 fn source() -> Log {

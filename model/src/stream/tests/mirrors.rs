@@ -6,11 +6,11 @@ use proptest::test_runner::RngSeed;
 use super::leases::leased;
 use super::retention::BUCKET;
 use super::*;
-use crate::mirror::{MirrorChange, MirrorPhase, MirrorRefusal, Placement};
+use crate::mirror::{MirrorChange, MirrorPhase, MirrorRejection, Placement};
 use crate::partition::Relocation;
 use crate::record::{BatchFacts, BatchKind, CONTROL_BIT, thinned_batch};
 
-const MIRRORED: IdRefusal = IdRefusal::Unmet(UnmetCondition::Mirrored);
+const MIRRORED: IdRejection = IdRejection::Unmet(UnmetCondition::Mirrored);
 /// The time of the copied records.
 const COPIED_MS: i64 = 400;
 
@@ -29,10 +29,10 @@ fn marker(offset: i64) -> Bytes {
     thinned_batch(&BatchFacts { attributes: CONTROL_BIT, ..sample_facts(1, COPIED_MS) }, offset, 0, 0)
 }
 
-fn outcome(reply: Result<Reply, StreamRefusal>) -> Result<(), MirrorRefusal> {
+fn outcome(reply: Result<Reply, StreamRejection>) -> Result<(), MirrorRejection> {
     match reply {
         Ok(_) => Ok(()),
-        Err(StreamRefusal::Mirror(refusal)) => Err(refusal),
+        Err(StreamRejection::Mirror(rejection)) => Err(rejection),
         Err(other) => panic!("{other}"),
     }
 }
@@ -44,7 +44,7 @@ impl Migration {
         migration
     }
 
-    fn change(&mut self, change: MirrorChange) -> Result<(), MirrorRefusal> {
+    fn change(&mut self, change: MirrorChange) -> Result<(), MirrorRejection> {
         outcome(self.log.run(Command::Mirror(self.epoch, Named(change))))
     }
 
@@ -52,7 +52,7 @@ impl Migration {
         self.log.apply(|machine, at, out| machine.apply(at, payload, out))
     }
 
-    fn place(&mut self, from: i64, batches: Vec<Bytes>, metas: &[MessageMeta]) -> Result<(), MirrorRefusal> {
+    fn place(&mut self, from: i64, batches: Vec<Bytes>, metas: &[MessageMeta]) -> Result<(), MirrorRejection> {
         let payload = Payload::append_placed(self.log.now, Placement { epoch: self.epoch, from }, batches, metas);
         let partition::Reply::Stream(mut replies) = self.apply(&payload) else { panic!("the entry is dead") };
         self.entries.insert(self.log.machine.applied().0, payload);
@@ -117,16 +117,16 @@ fn a_topic_keeps_the_offsets_and_the_start_of_its_source() {
 fn a_rejected_append_adds_no_record() {
     let mut topic = Migration::begin(Log::default());
     topic.copy(&[0]);
-    assert_eq!(topic.place(2, vec![record(2)], &[]), Err(MirrorRefusal::WrongEnd { end: 1 }));
-    assert_eq!(topic.place(1, vec![record(3), record(2)], &[]), Err(MirrorRefusal::Misplaced { offset: 2 }));
-    assert_eq!(topic.place(1, vec![record(i64::MAX)], &[]), Err(MirrorRefusal::Misplaced { offset: i64::MAX }));
+    assert_eq!(topic.place(2, vec![record(2)], &[]), Err(MirrorRejection::WrongEnd { end: 1 }));
+    assert_eq!(topic.place(1, vec![record(3), record(2)], &[]), Err(MirrorRejection::Misplaced { offset: 2 }));
+    assert_eq!(topic.place(1, vec![record(i64::MAX)], &[]), Err(MirrorRejection::Misplaced { offset: i64::MAX }));
     topic.open(false);
-    assert_eq!(topic.place(1, vec![record(1)], &[]), Err(MirrorRefusal::WrongPhase(MirrorPhase::Open)));
+    assert_eq!(topic.place(1, vec![record(1)], &[]), Err(MirrorRejection::WrongPhase(MirrorPhase::Open)));
     assert_eq!(topic.read(0), [0]);
 
     let mut stream = Migration::begin(Log::stream());
     stream.copy(&[1 << 50]);
-    assert_eq!(stream.place((1 << 50) + 1, vec![record(1 << 51)], &[]), Err(MirrorRefusal::Full));
+    assert_eq!(stream.place((1 << 50) + 1, vec![record(1 << 51)], &[]), Err(MirrorRejection::Full));
     assert_eq!(stream.log.kept(), [1 << 50]);
 }
 
@@ -142,7 +142,7 @@ fn records_stay_until_they_are_verified_or_copied_back() {
     topic.log.append(1);
     topic.change(MirrorChange::Open { end: 3, copies_back: true }).unwrap();
     assert_eq!((topic.expire(), topic.compact(4)), (3, false));
-    assert_eq!(topic.change(MirrorChange::Trim { before: 5 }), Err(MirrorRefusal::WrongPhase(MirrorPhase::Open)));
+    assert_eq!(topic.change(MirrorChange::Trim { before: 5 }), Err(MirrorRejection::WrongPhase(MirrorPhase::Open)));
     topic.change(MirrorChange::CopiedBack(4)).unwrap();
     assert_eq!(topic.expire(), 4);
 
@@ -155,7 +155,7 @@ fn records_stay_until_they_are_verified_or_copied_back() {
     topic.change(MirrorChange::Release).unwrap();
     assert_eq!(topic.expire(), 5);
     topic.epoch += 1;
-    assert_eq!(topic.change(MirrorChange::Begin), Err(MirrorRefusal::Used));
+    assert_eq!(topic.change(MirrorChange::Begin), Err(MirrorRejection::Used));
 }
 
 #[test]
@@ -166,8 +166,8 @@ fn interest_and_deliveries_wait_for_the_cutover() {
     stream.log.times = vec![COPIED_MS; 7];
     let cursor = stream.log.open("c", leased(None)).unwrap();
     stream.log.change(cursor, Change::Seek(Start { offset: 4, after: Id::ZERO, read: None })).unwrap();
-    assert_eq!(stream.log.take(cursor, "a", 9), Err(StreamRefusal::Id(MIRRORED)));
-    assert_eq!(stream.log.run(Command::Trim { before: 7 }), Err(StreamRefusal::Id(MIRRORED)));
+    assert_eq!(stream.log.take(cursor, "a", 9), Err(StreamRejection::Id(MIRRORED)));
+    assert_eq!(stream.log.run(Command::Trim { before: 7 }), Err(StreamRejection::Id(MIRRORED)));
     assert_eq!(stream.log.kept(), [1, 3, 6]);
 
     stream.open(false);
@@ -189,10 +189,10 @@ fn a_bucket_keeps_its_revisions_ttls_and_message_ids() {
     let deadline = bucket.log.machine.stream().deadline(Expiring::Record(8)).unwrap();
     assert_eq!(deadline.at_ms(), Some(COPIED_MS + 1_000));
     let expire = Command::Deadline(DeadlineCommand::Expire(vec![deadline.generation]));
-    assert_eq!(bucket.log.run(expire), Err(StreamRefusal::Id(MIRRORED)));
+    assert_eq!(bucket.log.run(expire), Err(StreamRejection::Id(MIRRORED)));
 
     bucket.open(false);
-    let duplicate = AppendError::Id(IdRefusal::Unmet(UnmetCondition::Duplicate(8)));
+    let duplicate = AppendError::Id(IdRejection::Unmet(UnmetCondition::Duplicate(8)));
     assert_eq!(bucket.log.append_with(1, meta), AppendReply::Err(duplicate));
     let update = |next| Condition { of_key: Some(KeyEnd { next, checked: 0 }), ..put };
     assert_eq!(bucket.log.add_if(update(5)), Err(UnmetCondition::Unexpected(9)));
@@ -218,7 +218,7 @@ fn step(migration: &mut Migration, source: &mut Vec<i64>, kind: u8, number: i64)
         }
         5 => {
             migration.epoch -= 1;
-            let fenced = MirrorRefusal::Fenced { epoch: migration.epoch + 1 };
+            let fenced = MirrorRejection::Fenced { epoch: migration.epoch + 1 };
             assert_eq!(migration.place(next, vec![record(next)], &[]), Err(fenced));
             migration.epoch += 2;
             migration.change(MirrorChange::Begin).unwrap();

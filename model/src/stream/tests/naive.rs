@@ -70,7 +70,7 @@ impl Naive {
                 (_, Ok(id)) => assert_eq!(log.position(next).id, id),
                 (WantedId::Exactly(id), Err(_)) => assert!(self.ids.last() >= Some(&id)),
                 (WantedId::InMs(ms), Err(_)) => assert!(self.ids.last().is_some_and(|last| last.ms > ms)),
-                (_, Err(refusal)) => panic!("{refusal}"),
+                (_, Err(rejection)) => panic!("{rejection}"),
             },
             Step::Trim(at) => {
                 let kept = self.present.split_off(&offset(at));

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const FULL: StreamRefusal = StreamRefusal::Conflict(ConsumerConflict::ConsumersMax);
+const FULL: StreamRejection = StreamRejection::Conflict(ConsumerConflict::ConsumersMax);
 
 fn upgraded() -> Log {
     let mut log = Log::stream();
@@ -15,7 +15,7 @@ fn with_leases(leases: Leases) -> Rules {
     Rules { leases: Some(Box::new(leases)), ..Rules::default() }
 }
 
-fn open_reader(log: &mut Log, name: &str, leases: Leases) -> Result<ReaderRef, StreamRefusal> {
+fn open_reader(log: &mut Log, name: &str, leases: Leases) -> Result<ReaderRef, StreamRejection> {
     log.tokens += 1;
     let reader = Reader { name: name.to_owned(), token: log.tokens, rules: with_leases(leases), ..Reader::default() };
     log.run(Command::Reader(ReaderCommand::Open { reader: Box::new(Named(reader)), from: 0 }))?;
@@ -29,8 +29,8 @@ fn readers_and_cursors_share_names_and_a_streams_bound_but_not_the_cursors_numbe
     for number in 0..limits::NAMED_CURSORS_MAX {
         open_reader(&mut log, &number.to_string(), Leases::default()).unwrap();
     }
-    assert_eq!(open_reader(&mut log, "durable", Leases::default()), Err(StreamRefusal::Exists));
-    assert_eq!(log.open("0", Rules::default()), Err(StreamRefusal::Exists));
+    assert_eq!(open_reader(&mut log, "durable", Leases::default()), Err(StreamRejection::Exists));
+    assert_eq!(log.open("0", Rules::default()), Err(StreamRejection::Exists));
 
     let bounded = Leases { consumers_max: Some(limits::NAMED_CURSORS_MAX as u64 + 1), ..Leases::default() };
     assert_eq!(open_reader(&mut log, "more", bounded.clone()), Err(FULL));

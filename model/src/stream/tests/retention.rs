@@ -12,7 +12,7 @@ impl Log {
     pub(super) fn add_if(&mut self, condition: Condition) -> Result<(), UnmetCondition> {
         match self.add(WantedId::NextIf(condition)) {
             Ok(_) => Ok(()),
-            Err(IdRefusal::Unmet(unmet)) => Err(unmet),
+            Err(IdRejection::Unmet(unmet)) => Err(unmet),
             Err(other) => panic!("{other}"),
         }
     }
@@ -75,7 +75,7 @@ fn the_limit_of_bytes_takes_no_record_too_many() {
 }
 
 #[test]
-fn a_stream_is_full_when_it_refuses_a_new_key() {
+fn a_stream_is_full_when_it_rejects_a_new_key() {
     let mut one = Log::with(BUCKET);
     one.put(0).unwrap();
     let mut log = Log::with(StreamLimits { bytes: Some(one.bytes() * 4), ..BUCKET });
@@ -146,7 +146,7 @@ fn a_sealed_stream_neither_gains_nor_loses_a_record() {
     log.run(Command::Keep(Named(StreamLimits { version: 2, is_sealed: true, ..StreamLimits::default() }))).unwrap();
     assert_eq!(log.put(7), Err(UnmetCondition::Sealed));
     for command in [Command::Trim { before: 1 }, Command::Remove(vec![log.position(1)])] {
-        assert_eq!(log.run(command), Err(StreamRefusal::Id(UnmetCondition::Sealed.into())));
+        assert_eq!(log.run(command), Err(StreamRejection::Id(UnmetCondition::Sealed.into())));
     }
     assert_eq!(log.kept(), [0, 1]);
 }

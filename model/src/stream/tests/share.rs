@@ -29,14 +29,14 @@ impl Log {
         (log, which)
     }
 
-    fn acquire(&mut self, which: CursorRef, consumer: &str, from: i64, to: i64) -> Result<u64, StreamRefusal> {
+    fn acquire(&mut self, which: CursorRef, consumer: &str, from: i64, to: i64) -> Result<u64, StreamRejection> {
         self.tokens += 1;
         let messages = (from..to).map(|offset| self.position(offset)).collect();
         let take = Take { consumer: consumer.to_owned(), token: self.tokens, skipped: Ranges::default(), messages };
         self.change(which, Change::Take(take))
     }
 
-    fn acknowledge(&mut self, which: CursorRef, acknowledge: Acknowledge) -> Result<u64, StreamRefusal> {
+    fn acknowledge(&mut self, which: CursorRef, acknowledge: Acknowledge) -> Result<u64, StreamRejection> {
         self.change(which, Change::Acknowledge(acknowledge))
     }
 }
@@ -84,7 +84,7 @@ fn an_accepted_record_passes_only_below_the_oldest_unfinished_one() {
     log.acquire(which, "ann", 0, 2).unwrap();
 
     assert_eq!(log.acknowledge(which, accept("ann", 1)), Ok(1));
-    assert_eq!(log.acknowledge(which, accept("bob", 1)), Err(StreamRefusal::NotHeld));
+    assert_eq!(log.acknowledge(which, accept("bob", 1)), Err(StreamRejection::NotHeld));
     assert_eq!(log.acknowledge(which, accept("ann", 0)), Ok(1));
     assert_eq!(log.acknowledge(which, accept("bob", 1)), Ok(0));
 }
@@ -109,14 +109,14 @@ fn verdicts_that_make_no_sense_change_nothing() {
     log.acquire(which, "ann", 0, 2).unwrap();
     let before = log.machine.stream().cursors.clone();
 
-    let malformed = Err(StreamRefusal::Invalid(ackset::AckSetRefusal::Ranges));
+    let malformed = Err(StreamRejection::Invalid(ackset::AckSetRejection::Ranges));
     let mut twice = acknowledge("ann", 0, 1, LeaseVerdict::Accept);
     twice.ranges.push(twice.ranges[0]);
     for wrong in [twice, acknowledge("ann", -1, 1, RELEASE), acknowledge("ann", 1, 0, RELEASE)] {
         assert_eq!(log.acknowledge(which, wrong), malformed);
     }
     for (last, verdict) in [(i64::MAX, LeaseVerdict::Accept), (1, LeaseVerdict::Renew), (1, LeaseVerdict::Retire)] {
-        assert_eq!(log.acknowledge(which, acknowledge("ann", 0, last, verdict)), Err(StreamRefusal::NotHeld));
+        assert_eq!(log.acknowledge(which, acknowledge("ann", 0, last, verdict)), Err(StreamRejection::NotHeld));
     }
     assert!(log.change(which, replace(-1, log.view(which).rules)).is_err());
     assert_eq!(log.machine.stream().cursors, before);
@@ -148,19 +148,19 @@ fn another_group_gets_a_new_cursor_and_no_group_that_of_another_protocol() {
     let (mut log, first) = Log::shared(4, shared(1, 5));
     log.acquire(first, "ann", 0, 2).unwrap();
     log.acknowledge(first, acknowledge("ann", 0, 0, LeaseVerdict::Reject)).unwrap();
-    assert_eq!(log.change(first, Change::Configure(Named(leased(None)))), Err(StreamRefusal::Exists));
+    assert_eq!(log.change(first, Change::Configure(Named(leased(None)))), Err(StreamRejection::Exists));
 
     assert_eq!(log.change(first, replace(1, shared(2, 5))), Ok(1));
-    assert_eq!(log.change(first, replace(1, shared(2, 5))), Err(StreamRefusal::NoCursor));
+    assert_eq!(log.change(first, replace(1, shared(2, 5))), Err(StreamRejection::NoCursor));
     let view = log.view(log.machine.stream().cursor("workers").unwrap().0);
     assert_eq!((view.unread, view.pending, view.dead, view.consumers), (3, 0, 0, 0));
     log.assert_restores();
 
     let other = log.open("other", leased(None)).unwrap();
     for change in [replace(0, shared(2, 5)), Change::Configure(Named(shared(2, 5)))] {
-        assert_eq!(log.change(other, change), Err(StreamRefusal::Exists));
+        assert_eq!(log.change(other, change), Err(StreamRejection::Exists));
     }
-    assert_eq!(log.change(other, Change::Recall), Err(StreamRefusal::NoCursor));
+    assert_eq!(log.change(other, Change::Recall), Err(StreamRejection::NoCursor));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_new_consumer_drains_a_full_cursor_and_no_reject_is_confirmed_without_room()
         }
     }
     let reject = acknowledge("ann", 0, 999, LeaseVerdict::Reject);
-    assert_eq!(log.acknowledge(which, reject), Err(StreamRefusal::CursorFull));
+    assert_eq!(log.acknowledge(which, reject), Err(StreamRejection::CursorFull));
 
     assert_eq!(log.change(which, Change::Recall), Ok(next as u64));
     let name = "n".repeat(limits::CURSOR_NAME_BYTES_MAX);

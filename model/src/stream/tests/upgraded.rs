@@ -56,7 +56,7 @@ impl Log {
         self.machine = PartitionMachine::restore(self.machine.rows().into_iter().chain(rows));
     }
 
-    /// Adds consumers with long names, each later than the last, until one is refused.
+    /// Adds consumers with long names, each later than the last, until one is rejected.
     fn crowd(&mut self, which: CursorRef) {
         for number in 0.. {
             self.now += 1;
@@ -95,12 +95,12 @@ fn a_work_queue_takes_one_consumer_for_each_subject() {
         Log::with(StreamLimits { retention: RetentionPolicy::WorkQueue, ..StreamLimits::default() }).upgraded();
     log.open("orders", filtered(&["orders.*"])).unwrap();
     log.open("viewers", Rules::default()).unwrap();
-    assert_eq!(log.open("all", filtered(&[])), Err(StreamRefusal::Conflict(ConsumerConflict::Unfiltered)));
-    assert_eq!(log.open("new", filtered(&["*.new"])), Err(StreamRefusal::Conflict(ConsumerConflict::Overlap)));
+    assert_eq!(log.open("all", filtered(&[])), Err(StreamRejection::Conflict(ConsumerConflict::Unfiltered)));
+    assert_eq!(log.open("new", filtered(&["*.new"])), Err(StreamRejection::Conflict(ConsumerConflict::Overlap)));
 
     let mails = log.open("mails", filtered(&["mails.*"])).unwrap();
     let [wider, narrower] = [">", "mails.new"].map(|subject| Change::Configure(Named(filtered(&[subject]))));
-    assert_eq!(log.change(mails, wider), Err(StreamRefusal::Conflict(ConsumerConflict::Overlap)));
+    assert_eq!(log.change(mails, wider), Err(StreamRejection::Conflict(ConsumerConflict::Overlap)));
     assert!(log.change(mails, narrower).is_ok());
     log.assert_restores();
 }
@@ -110,9 +110,9 @@ fn a_stream_takes_no_more_consumers_than_it_allows() {
     let mut log = Log::with(StreamLimits::default()).upgraded();
     let leases = Leases { consumers_max: Some(2), ..Leases::default() };
     let rules = Rules { leases: Some(Box::new(leases)), ..Rules::default() };
-    let refusals = ["a", "b", "c", "a"].map(|name| log.open(name, rules.clone()).err());
-    let too_many = StreamRefusal::Conflict(ConsumerConflict::ConsumersMax);
-    assert_eq!(refusals, [None, None, Some(too_many), Some(StreamRefusal::Exists)]);
+    let rejections = ["a", "b", "c", "a"].map(|name| log.open(name, rules.clone()).err());
+    let too_many = StreamRejection::Conflict(ConsumerConflict::ConsumersMax);
+    assert_eq!(rejections, [None, None, Some(too_many), Some(StreamRejection::Exists)]);
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn at_the_bound_the_longest_idle_consumers_that_own_nothing_are_forgotten() {
     log.take(first, "owner", 1).unwrap();
     log.change(first, Change::AddConsumer("ann".to_owned())).unwrap();
     log.crowd(first);
-    assert_eq!(log.take(first, "ann", 50), Err(StreamRefusal::CursorFull));
+    assert_eq!(log.take(first, "ann", 50), Err(StreamRejection::CursorFull));
 
     let mut log = log.upgraded();
     assert_eq!(log.take(first, "ann", 50), Ok(50));
@@ -139,7 +139,7 @@ fn the_idle_consumers_of_other_cursors_stop_no_cursor() {
     log.append(50);
     let cursors = ["first", "second", "third"].map(|name| log.open(name, Rules::default()).unwrap());
     cursors.into_iter().for_each(|which| log.crowd(which));
-    assert_eq!(log.open(&long_name(0), Rules::default()), Err(StreamRefusal::LogFull));
+    assert_eq!(log.open(&long_name(0), Rules::default()), Err(StreamRejection::LogFull));
 
     let mut log = log.upgraded();
     let workers = log.open(&long_name(0), Rules::default()).unwrap();
@@ -161,7 +161,7 @@ fn a_full_bucket_takes_what_replaces_or_removes_a_record_up_to_the_hard_bound() 
 
     log.load(limits::CURSOR_BYTES_MAX);
     assert_eq!(log.put(9), Err(UnmetCondition::KeysMax));
-    assert_eq!(log.run(Command::Remove(vec![log.position(4)])), Err(StreamRefusal::StreamFull));
+    assert_eq!(log.run(Command::Remove(vec![log.position(4)])), Err(StreamRejection::StreamFull));
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn a_full_stream_takes_a_chosen_id_that_costs_nothing_or_whose_writer_trims() {
 
     let trimming = |ms, keep| WantedId::InMs(ms).with_trim(keep);
     for idle in [WantedId::InMs(4), trimming(4, TrimStrategy::Newest(4)), trimming(4, TrimStrategy::From(id(1, 0)))] {
-        assert_eq!(log.add(idle), Err(IdRefusal::StreamFull));
+        assert_eq!(log.add(idle), Err(IdRejection::StreamFull));
     }
     assert_eq!(log.add(trimming(4, TrimStrategy::Newest(3))), Ok(id(4, 0)));
     assert_eq!(log.add(trimming(5, TrimStrategy::From(id(2, 0)))), Ok(id(5, 0)));
@@ -197,13 +197,13 @@ fn a_full_stream_deletes_by_policy_up_to_the_hard_bound_and_still_acknowledges_t
 
     log.load(limits::CURSOR_BYTES_MAX);
     for command in [delete(last), trim(0)] {
-        assert_eq!(log.run(command), Err(StreamRefusal::StreamFull));
+        assert_eq!(log.run(command), Err(StreamRejection::StreamFull));
     }
     assert_eq!(log.change(group, Change::Accept(vec![last])), Ok(1));
 }
 
 #[test]
-fn a_full_stream_drops_its_expired_deduplication_keys_though_it_refuses() {
+fn a_full_stream_drops_its_expired_deduplication_keys_though_it_rejects() {
     let mut log = Log::with(StreamLimits::default()).upgraded();
     let once = Some(Once { until: log.now + 1, key: 7 });
     log.append_with(1, MessageMeta { id: Some(WantedId::Next), once, ..MessageMeta::default() });

@@ -19,7 +19,7 @@ use super::{bindings, exchanges, limits, policies, users, vhosts};
 
 /// Redis streams, JetStream streams and buckets, of which RabbitMQ would make its own streams.
 pub const OWN_STREAMS: &str = "flotilla_streams";
-/// The exchange `amq.nats`, whose name RabbitMQ refuses.
+/// The exchange `amq.nats`, whose name RabbitMQ rejects.
 pub const OWN_EXCHANGES: &str = "flotilla_exchanges";
 /// The bindings with an end in one of the two other lists.
 pub const OWN_BINDINGS: &str = "flotilla_bindings";

@@ -30,7 +30,7 @@ fn alarmed(nodes: &[NodeId]) -> Answer {
     answer((!nodes.is_empty()).then_some(why))
 }
 
-/// Whether no node refuses appends because of its disk.
+/// Whether no node rejects appends because of its disk.
 pub async fn alarms(State(handles): State<NodeHandles>) -> Answer {
     alarmed(&handles.disk_alarms())
 }

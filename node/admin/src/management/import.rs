@@ -178,7 +178,7 @@ async fn plan(handles: &NodeHandles, caller: &Caller, document: Document) -> Res
     Ok(Plan { steps, users, grants, limits, report })
 }
 
-/// A `max-queues` that the document raises must not refuse the document's own queues.
+/// A `max-queues` that the document raises must not reject the document's own queues.
 fn raise_limits(draft: &mut Draft, image: &Image, rows: &[Row]) {
     for row in rows {
         if let Ok(Wanted::Limits(change)) = &row.wanted

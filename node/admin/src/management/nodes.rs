@@ -76,7 +76,7 @@ fn view(handles: &NodeHandles, node: &NodeReport) -> Value {
         "name": node_name(node.id), "type": "disc", "running": node.alive, "being_drained": node.duty != "serving",
         "disk_free_alarm": handles.disk_alarms().contains(&node.id), "mem_alarm": false,
         "rates_mode": "basic", "rabbitmq_version": RABBITMQ_VERSION, "enabled_plugins": [], "applications": [], "partitions": [],
-        // Not measured, but rabbitmqadmin v2 refuses a node without them.
+        // Not measured, but rabbitmqadmin v2 rejects a node without them.
         "run_queue": 0, "proc_total": 0, "processors": 0, "os_pid": "0",
     });
     if let Some(state) = &node.state {

@@ -84,7 +84,7 @@ pub struct Conditions {
 }
 
 /// A switch in a query; its name alone turns it on.
-/// An unknown word is refused, since a safeguard must not be off by a typing error.
+/// An unknown word is rejected, since a safeguard must not be off by a typing error.
 pub fn switch<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
     match String::deserialize(from)?.to_ascii_lowercase().as_str() {
         "" | "true" | "1" | "yes" => Ok(true),

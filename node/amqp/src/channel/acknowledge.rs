@@ -1,5 +1,5 @@
 //! Unacknowledged deliveries by tag, and basic.ack, nack, reject and recover. Invariant: a tag is settled once; an
-//! unknown tag is refused with 406.
+//! unknown tag is rejected with 406.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -149,19 +149,19 @@ impl Channel {
 
     pub(super) fn nack(&mut self, nack: &basic::Nack) -> Result<()> {
         let taken = self.unacked.take(nack.delivery_tag, nack.multiple)?;
-        self.refuse(taken, nack.requeue.then_some(Requeue::Returned));
+        self.reject_deliveries(taken, nack.requeue.then_some(Requeue::Returned));
         Ok(())
     }
 
     pub(super) fn reject(&mut self, reject: &basic::Reject) -> Result<()> {
         let taken = self.unacked.take(reject.delivery_tag, false)?;
-        self.refuse(taken, reject.requeue.then_some(Requeue::Failed));
+        self.reject_deliveries(taken, reject.requeue.then_some(Requeue::Failed));
         Ok(())
     }
 
     /// Requeues deliveries as failures, or rejects them for good. Without a retry type the queue's cursor sets the
     /// delay.
-    fn refuse(&mut self, taken: Vec<(u64, Held)>, requeue: Option<Requeue>) {
+    fn reject_deliveries(&mut self, taken: Vec<(u64, Held)>, requeue: Option<Requeue>) {
         let Some(requeue) = requeue else { return self.settle(taken, REJECTED) };
         for (tag, held) in taken {
             let retry = self.session.handles().queues.topology().rules(held.subscription.queue()).typed_retry;

@@ -1,4 +1,4 @@
-//! Methods of class queue. Another connection's exclusive queue is refused with 405.
+//! Methods of class queue. Another connection's exclusive queue is rejected with 405.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl Channel {
             let declaring =
                 handles.queues.topology().declare_and_count(&self.session.caller, &vhost, name, spec, !declare.no_wait);
             let declared = declaring.await.map_err(refused)?;
-            // Publishers declare too, so only a later basic.consume can be refused.
+            // Publishers declare too, so only a later basic.consume can be rejected.
             if declared.queue.is_stream() && !wants_stream {
                 self.session.note_taken_for_queue(&declared.queue);
             }

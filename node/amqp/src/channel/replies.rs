@@ -70,7 +70,7 @@ impl Channel {
         let deliver = basic::Deliver { consumer_tag, delivery_tag, redelivered: false, exchange, routing_key };
         let whole = output::Content { properties: &properties, body: &body };
         let bytes = self.session.output.put_content(self.number, deliver, &whole);
-        // A reply is charged and never waits, since a full mailbox would refuse the next.
+        // A reply is charged and never waits, since a full mailbox would reject the next.
         self.session.throttle.spend(Rate::Consume, bytes);
     }
 }

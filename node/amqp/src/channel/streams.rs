@@ -1,4 +1,4 @@
-//! Translates basic.consume on a stream into a reader, with RabbitMQ's arguments and refusals.
+//! Translates basic.consume on a stream into a reader, with RabbitMQ's arguments and rejections.
 
 use model::controller::topology::{LogOperation, Queue, age_ms};
 use model::exchange::ArgValue;
@@ -21,7 +21,7 @@ impl Channel {
     ) -> Result<StreamSubscriptionSpec> {
         if arguments.get(OFFSET).is_none() && self.session.takes_for_queue(stream) {
             let checked = self.session.handles().image().check_kind(stream, LogOperation::AmqpConsumeAsQueue);
-            checked.map_err(|refusal| failure!(PreconditionFailed, "{refusal}"))?;
+            checked.map_err(|rejection| failure!(PreconditionFailed, "{rejection}"))?;
         }
 
         let stream = format!("stream '{}' in vhost '{}'", stream.name, stream.vhost);

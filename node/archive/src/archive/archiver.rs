@@ -11,7 +11,7 @@ use model::named::Named;
 use node_base::PeerCallError;
 use node_base::config::ArchiveConfig;
 use node_base::config::units::show_duration;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::platform::EngineFactory;
 use node_base::rpc::archive::{ArchiveRequest, ArchiverReport, CopyProgress, FullBackup, GoodRound};
 use node_base::rpc::requests::{ArchiverState, BeginGeneration, BeginRound, ProbeArchive};

@@ -73,7 +73,7 @@ impl Archiver {
 
     fn open_unmarked(&self) -> Result<Archive, FormatError> {
         let key = self.read_key()?;
-        if self.refuses_secrets() && has_secrets(self.cluster.image().security()) {
+        if self.rejects_secrets() && has_secrets(self.cluster.image().security()) {
             return Err(failure(UNSEALED));
         }
         let store = PacedStore {
@@ -97,7 +97,7 @@ impl Archiver {
         Ok(key?)
     }
 
-    fn refuses_secrets(&self) -> bool {
+    fn rejects_secrets(&self) -> bool {
         let config = &self.config;
         matches!(config.to, Some(ArchivePlace::Bucket { .. })) && config.key_file.is_none() && !config.plain
     }
@@ -137,7 +137,7 @@ impl Archiver {
     pub(super) async fn copy(&self, archive: &Archive, chain: Chain, purpose: Purpose) -> Result<Chain, RoundError> {
         let has_level6 = self.cluster.image().require(Level::V6).is_ok();
         let bytes_max = if chain.first.is_none() { copy_bytes_max(has_level6) } else { u64::MAX };
-        let mut sink = Screened { writer: archive.writer(&chain)?, refuses_secrets: self.refuses_secrets(), bytes_max };
+        let mut sink = Screened { writer: archive.writer(&chain)?, rejects_secrets: self.rejects_secrets(), bytes_max };
         let pausing = Mutex::new(Some(self.signals.pausing.lock().await));
         let on_event = |event: CopyEvent| {
             if matches!(event, CopyEvent::Began { .. }) {
@@ -185,7 +185,7 @@ fn note_progress(state: &mut State, purpose: Purpose, event: &CopyEvent) {
 /// Judges the metadata that is copied, since the first user may come between a look at the image and the pause.
 struct Screened {
     writer: PointWriter,
-    refuses_secrets: bool,
+    rejects_secrets: bool,
     /// The limit on the size of the logs, which applies only to a full copy.
     bytes_max: u64,
 }
@@ -202,7 +202,7 @@ impl Sink for Screened {
     }
 
     async fn write(&mut self, piece: Piece) -> Result<(), FormatError> {
-        if self.refuses_secrets && piece.group == GroupId::CONTROLLER && blocking(|| may_have_secrets(&piece.frames)) {
+        if self.rejects_secrets && piece.group == GroupId::CONTROLLER && blocking(|| may_have_secrets(&piece.frames)) {
             return Err(failure(UNSEALED));
         }
         self.writer.write(piece).await

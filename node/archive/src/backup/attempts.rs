@@ -22,7 +22,7 @@ const COPIES_MAX: u32 = 3;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a partial copy waits for nodes that are down: they may just not have been heard yet.
 const DOWN_NODE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many partitions a refusal names for each cause.
+/// How many partitions a rejection names for each cause.
 const NAMES_SHOWN: usize = 5;
 
 pub struct CopyOptions<'a> {
@@ -96,7 +96,7 @@ impl Survey<'_> {
         loop {
             let look = self.settled().await.map_err(|error| CopyError::<E>::Survey(error.to_string()))?;
             if !self.is_partial && !look.obstacles.is_empty() {
-                let words = refusal(look.obstacles.values().map(|obstacle| (&obstacle.name, &obstacle.cause)));
+                let words = rejection(look.obstacles.values().map(|obstacle| (&obstacle.name, &obstacle.cause)));
                 return Err(CopyError::Obstructed { words, silent: String::new() });
             }
 
@@ -120,7 +120,7 @@ impl Survey<'_> {
                 }
                 Ok(plan) if self.is_partial && is_last => return Ok((look, plan)),
                 Ok(plan) => {
-                    let words = refusal(plan.left_out.values().map(|part| (&part.name, &part.reason)));
+                    let words = rejection(plan.left_out.values().map(|part| (&part.name, &part.reason)));
                     CopyError::Obstructed { words, silent }
                 }
                 Err(error) => CopyError::Pause { words: error.to_string(), silent },
@@ -167,7 +167,7 @@ fn is_hopeless(error: &NodeError, look: &Look) -> bool {
 }
 
 /// Names partitions by the cause that keeps them out of a copy.
-fn refusal<'a>(causes: impl Iterator<Item = (&'a String, &'a String)>) -> String {
+fn rejection<'a>(causes: impl Iterator<Item = (&'a String, &'a String)>) -> String {
     let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, cause) in causes {
         names.entry(cause).or_default().push(name);

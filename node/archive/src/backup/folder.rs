@@ -100,7 +100,7 @@ impl fmt::Display for LeftOut {
 
 impl Manifest {
     pub const FORMAT: u32 = 1;
-    /// A build that knows no `left_out` must refuse a partial backup, or it would restore it as if it were whole.
+    /// A build that knows no `left_out` must reject a partial backup, or it would restore it as if it were whole.
     pub const FORMAT_PARTIAL: u32 = 2;
 
     pub fn bytes(&self) -> u64 {
@@ -114,7 +114,7 @@ pub struct BackupFile {
     /// Topic and partition, for people.
     pub name: String,
     pub bytes: u64,
-    /// Empty if `archive fetch --topic` has passed over the file. So every release refuses to restore without it.
+    /// Empty if `archive fetch --topic` has passed over the file. So every release rejects to restore without it.
     pub sha256: String,
 }
 

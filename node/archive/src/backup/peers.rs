@@ -10,7 +10,7 @@ use futures::future::{BoxFuture, FutureExt, TryFutureExt, join_all};
 use model::named::Report;
 use model::{GroupId, NodeId};
 use node_base::PeerCallError;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::backups::{BackupResponse, BackupStep, Frames, GROUPS_PER_REQUEST, Indexes, NodeCut};
 use node_base::rpc::peer_requests::PeerResponse;
 use node_base::rpc::requests::{EndBackup, PauseForBackup, ReadCut, ReleaseCuts, ResumeForBackup, StandIn};
@@ -96,25 +96,25 @@ impl Backups {
     #[doc(hidden)]
     pub async fn serve_peer(&self, id: u64, step: BackupStep) -> Result<PeerResponse, RemoteError> {
         let caller = Caller::owner();
-        let refusal = |error: BackupError| match error {
+        let rejection = |error: BackupError| match error {
             BackupError::TooSlow => RemoteError::failed("not all nodes paused for the backup in time"),
             other => RemoteError::failed(other),
         };
 
         let answer = match step {
             BackupStep::Pause { limit_ms } => {
-                self.pause_within(&caller, id, Duration::from_millis(limit_ms)).await.map_err(refusal)?;
+                self.pause_within(&caller, id, Duration::from_millis(limit_ms)).await.map_err(rejection)?;
                 BackupResponse::Done
             }
-            BackupStep::Resume => BackupResponse::Cut(self.resume_quietly(id).await.map_err(refusal)?),
+            BackupStep::Resume => BackupResponse::Cut(self.resume_quietly(id).await.map_err(rejection)?),
             BackupStep::StandIn { group, wanted } => {
-                BackupResponse::Indexes(self.stand_in(id, group, wanted).map_err(refusal)?)
+                BackupResponse::Indexes(self.stand_in(id, group, wanted).map_err(rejection)?)
             }
             BackupStep::Read { group, from } => {
                 return match self.read(&caller, id, group, from).await {
                     Ok(frames) => Ok(PeerResponse::Frames(Some(Frames(frames.into())))),
                     Err(BackupError::Deleted) => Ok(PeerResponse::Frames(None)),
-                    Err(error) => Err(refusal(error)),
+                    Err(error) => Err(rejection(error)),
                 };
             }
             BackupStep::Release(groups) => {

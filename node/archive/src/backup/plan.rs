@@ -72,10 +72,11 @@ impl Plan {
         obstacles: &Obstacles,
         required: &mut Option<BTreeSet<GroupId>>,
     ) -> Result<Self, NodeError> {
-        let refusal = |words: &str| NodeError::Passing(words.to_owned());
+        let rejection = |words: &str| NodeError::Passing(words.to_owned());
         let controller = ChosenReplica::among(cuts, GroupId::CONTROLLER)
-            .ok_or_else(|| refusal("no reachable node has the cluster's metadata"))?;
-        let metadata = cuts.get(&controller.node).ok_or_else(|| refusal("a node changed its id during the backup"))?;
+            .ok_or_else(|| rejection("no reachable node has the cluster's metadata"))?;
+        let metadata =
+            cuts.get(&controller.node).ok_or_else(|| rejection("a node changed its id during the backup"))?;
         // Metadata that no majority vouches for may be old, so its groups do not stand for those of a later pause.
         let groups = || metadata.names.keys().copied().collect();
         if controller.is_whole {
@@ -84,7 +85,9 @@ impl Plan {
 
         let NodeCut { wall_ms, lacks_security, .. } = *metadata;
         if cuts.values().any(|cut| cut.lacks_security != lacks_security) {
-            return Err(refusal("a node token is valid only on its own node: use --user, or the setting admin.token"));
+            return Err(rejection(
+                "a node token is valid only on its own node: use --user, or the setting admin.token",
+            ));
         }
         let mut plan = Self { wall_ms, lacks_security, ..Self::default() };
         plan.cuts.extend(cuts.iter().map(|(node, cut)| (*node, cut.replicas.keys().copied().collect::<BTreeSet<_>>())));

@@ -1,5 +1,5 @@
 //! Fills the stores of a new cluster from a verified backup. The nodes later find each other through their seeds.
-//! Invariant: store ids follow from the backup and the `RestoreOptions`, so folders of different restores refuse each
+//! Invariant: store ids follow from the backup and the `RestoreOptions`, so folders of different restores reject each
 //! other.
 
 use std::collections::BTreeMap;

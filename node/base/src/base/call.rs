@@ -10,7 +10,7 @@ use super::Base;
 use super::forwarding::{node_silent, unless_replaced};
 use crate::peer::Peers;
 use crate::peer::link::Failure;
-use crate::peer::refusal::RemoteError;
+use crate::peer::rejection::RemoteError;
 use crate::rpc::peer_requests::{PeerRequest, PeerResponse};
 use crate::rpc::requests::{Effect, Request};
 
@@ -124,7 +124,7 @@ impl Peers {
             Ok(bytes) => PeerResponse::decode(&bytes).map_err(|_| PeerCallError::Unexpected(node)),
             Err(Failure::Unreachable(_)) => Err(PeerCallError::Unreachable(node)),
             Err(Failure::Broken(_)) => Err(PeerCallError::NoAnswer(node)),
-            Err(Failure::Refused(refusal)) => Err(refusal.into()),
+            Err(Failure::Refused(rejection)) => Err(rejection.into()),
         }
     }
 }

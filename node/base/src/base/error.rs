@@ -1,4 +1,4 @@
-//! Why a room refuses a request. A caller can act on each variant; protocols map the variants to their own codes.
+//! Why a room rejects a request. A caller can act on each variant; protocols map the variants to their own codes.
 use model::NodeId;
 use model::machine::AppendError;
 
@@ -48,7 +48,7 @@ pub enum Error {
     /// Over a bound (memory, rate); nothing was done, ask again later.
     #[error("the node is too busy; try again later")]
     Busy,
-    /// The machine refused the batch.
+    /// The machine rejected the batch.
     #[error(transparent)]
     Rejected(#[from] AppendError),
     /// This node is stopping, its disk failed, or its replica does not run; the text says which.

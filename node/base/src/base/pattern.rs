@@ -5,7 +5,7 @@ use regex::{Regex, RegexBuilder};
 
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 const LOOK_AROUNDS: [&str; 4] = ["(?=", "(?!", "(?<=", "(?<!"];
-/// The look-arounds that are understood, for a refusal.
+/// The look-arounds that are understood, for a rejection.
 const FORMS: &str = "^text(?!a)b, ^text(?=a)b, a(?<!b)$, a(?<=b)$ and ^((?!a).)*$";
 
 /// Why a pattern cannot be compiled.

@@ -1,5 +1,5 @@
 //! Text as editors and shells save it: UTF-8 or UTF-16, with or without a byte order mark.
-//! Never guesses a code page and never replaces a character: what is not Unicode is refused with its line.
+//! Never guesses a code page and never replaces a character: what is not Unicode is rejected with its line.
 
 use std::borrow::Cow;
 

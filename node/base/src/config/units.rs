@@ -1,5 +1,5 @@
 //! Values as people write them: sizes ("64 MiB"), durations ("5s"), addresses, switches.
-//! Owns the `Setting` trait. Invariant: `read(show(x)) == x`. Never guesses a unit: a duration without one is refused.
+//! Owns the `Setting` trait. Invariant: `read(show(x)) == x`. Never guesses a unit: a duration without one is rejected.
 
 mod duration;
 mod position;

@@ -7,7 +7,7 @@ use super::{check, pin, variants};
 
 const TOPIC: TopicId = TopicId([7; 16]);
 
-fn refusal() -> Error {
+fn rejection() -> Error {
     let message = "topic 'orders' exists already".to_owned();
     Error { code: Code::TopicAlreadyExists, message }
 }
@@ -15,25 +15,25 @@ fn refusal() -> Error {
 #[test]
 fn outcomes() {
     check("14/control", |golden| {
-        pin(golden, "Reply", &Reply { version: 300, outcome: Outcome::Each(vec![Ok(()), Err(refusal())]) });
+        pin(golden, "Reply", &Reply { version: 300, outcome: Outcome::Each(vec![Ok(()), Err(rejection())]) });
         let name = "orders".to_owned();
         let created = CreatedTopic { name: name.clone(), id: TOPIC, partitions: 12, replication: 3 };
         let block = ProducerIdBlock { first: 5_000, count: 1_000 };
         variants!(golden, Outcome {
             Cluster: Outcome::Cluster("flotilla-test".to_owned());
-            Node: Outcome::Node(Ok(9)), Outcome::Node(Err(refusal()));
-            Created: Outcome::Created(vec![Ok(created), Err(refusal())]);
-            Deleted: Outcome::Deleted(vec![Ok(DeletedTopic { name, id: TOPIC }), Err(refusal())]);
+            Node: Outcome::Node(Ok(9)), Outcome::Node(Err(rejection()));
+            Created: Outcome::Created(vec![Ok(created), Err(rejection())]);
+            Deleted: Outcome::Deleted(vec![Ok(DeletedTopic { name, id: TOPIC }), Err(rejection())]);
             Each: Outcome::Each(vec![Ok(())]);
-            ProducerIds: Outcome::ProducerIds(Ok(block)), Outcome::ProducerIds(Err(refusal()));
-            Operation: Outcome::Operation(Ok(3)), Outcome::Operation(Err(refusal()));
+            ProducerIds: Outcome::ProducerIds(Ok(block)), Outcome::ProducerIds(Err(rejection()));
+            Operation: Outcome::Operation(Ok(3)), Outcome::Operation(Err(rejection()));
             Topology: Outcome::Topology(Ok(())), Outcome::Topology(Err(TopologyError::Limit("full".to_owned())));
         });
     });
 }
 
 #[test]
-fn refusals() {
+fn rejections() {
     check("14/control-refusals", |golden| {
         variants!(golden, Code {
             UnknownTopic: Code::UnknownTopic;

@@ -1,6 +1,6 @@
 //! The steps of a migration, and their outcomes.
 use bytes::Bytes;
-use model::mirror::{Mirror, MirrorChange, MirrorPhase, MirrorRefusal};
+use model::mirror::{Mirror, MirrorChange, MirrorPhase, MirrorRejection};
 use model::named::Report;
 use model::stream::{Replaces, Ttl};
 
@@ -33,7 +33,7 @@ fn steps_and_outcomes() {
         pin(golden, "Status", &Report(MirrorStatus { mirror, start: 5, end: 301, last_stable: 300 }));
         let errors = vec![
             MirrorError::UnknownPartition,
-            MirrorError::Refused(MirrorRefusal::WrongPhase(MirrorPhase::Frozen)),
+            MirrorError::Refused(MirrorRejection::WrongPhase(MirrorPhase::Frozen)),
             MirrorError::InvalidBatch { offset: 300, reason: "why".to_owned() },
             MirrorError::Unsupported("why".to_owned()),
             MirrorError::Unavailable("why".to_owned()),

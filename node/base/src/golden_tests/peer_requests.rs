@@ -214,7 +214,7 @@ fn bound_of_letters() {
 }
 
 #[test]
-fn refusals_of_groups() {
+fn rejections_of_groups() {
     check("14/group-codes", |golden| {
         variants!(golden, Code {
             IllegalGeneration: Code::IllegalGeneration;

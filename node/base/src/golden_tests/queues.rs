@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use model::GroupId;
 use model::cursor::ackset::{CursorId, Reason, Verdict};
 use model::named::Report;
-use model::stream::{IdRefusal, WantedId};
+use model::stream::{IdRejection, WantedId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -131,7 +131,7 @@ fn responses() {
             NotHere: Unpublished::NotHere;
             Early: Unpublished::Early;
             Failed: Unpublished::Failed("the disk is full".to_owned());
-            Id: Unpublished::Id(IdRefusal::NotGreater);
+            Id: Unpublished::Id(IdRejection::NotGreater);
         });
         variants!(golden, ConsumerRefused {
             Exclusive: ConsumerRefused::Exclusive;

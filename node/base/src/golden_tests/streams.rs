@@ -3,8 +3,8 @@ use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{
     Claimed, Condition, ConsumerConflict, ConsumerView, Contents, CursorRef, DeletePolicy, DeleteResult, Delivered,
-    Expiring, Id, IdRefusal, KeyEnd, LeaseVerdict, LeasesView, NamedCursorView, Outline, Pending, Position, Progress,
-    ReaderRef, Receipt, Renewal, Replaces, Rules, StreamRefusal, StreamView, Terms, TrimPlan, TrimStep, Ttl,
+    Expiring, Id, IdRejection, KeyEnd, LeaseVerdict, LeasesView, NamedCursorView, Outline, Pending, Position, Progress,
+    ReaderRef, Receipt, Renewal, Replaces, Rules, StreamRejection, StreamView, Terms, TrimPlan, TrimStep, Ttl,
     UnmetCondition, Unsent, Usage,
 };
 use storage::codec;
@@ -215,41 +215,41 @@ fn outcomes() {
         });
         variants!(golden, CallError as Unserved {
             Retry as Again: CallError::Retry;
-            Refused: CallError::Refused(StreamRefusal::Exists);
+            Refused: CallError::Refused(StreamRejection::Exists);
             CursorsMax: CallError::CursorsMax(50_000);
             NotPulled: CallError::NotPulled(PullError::Reconfigured), CallError::NotPulled(PullError::TooLarge);
         });
-        variants!(golden, StreamRefusal as Refusal {
-            NoCursor: StreamRefusal::NoCursor;
-            Exists: StreamRefusal::Exists;
-            TooManyCursors: StreamRefusal::TooManyCursors;
-            LongName: StreamRefusal::LongName;
-            CursorFull: StreamRefusal::CursorFull;
-            LogFull: StreamRefusal::LogFull;
-            StreamFull: StreamRefusal::StreamFull;
-            NotOwnTopic: StreamRefusal::NotOwnTopic;
-            Id: StreamRefusal::Id(IdRefusal::Exhausted);
-            Invalid: StreamRefusal::Invalid(model::cursor::ackset::AckSetRefusal::OutOfRange);
-            Conflict: StreamRefusal::Conflict(ConsumerConflict::Overlap);
-            NotHeld: StreamRefusal::NotHeld;
-            Mirror: StreamRefusal::Mirror(model::mirror::MirrorRefusal::NotMirror);
+        variants!(golden, StreamRejection as Rejection {
+            NoCursor: StreamRejection::NoCursor;
+            Exists: StreamRejection::Exists;
+            TooManyCursors: StreamRejection::TooManyCursors;
+            LongName: StreamRejection::LongName;
+            CursorFull: StreamRejection::CursorFull;
+            LogFull: StreamRejection::LogFull;
+            StreamFull: StreamRejection::StreamFull;
+            NotOwnTopic: StreamRejection::NotOwnTopic;
+            Id: StreamRejection::Id(IdRejection::Exhausted);
+            Invalid: StreamRejection::Invalid(model::cursor::ackset::AckSetRejection::OutOfRange);
+            Conflict: StreamRejection::Conflict(ConsumerConflict::Overlap);
+            NotHeld: StreamRejection::NotHeld;
+            Mirror: StreamRejection::Mirror(model::mirror::MirrorRejection::NotMirror);
         });
         variants!(golden, ConsumerConflict {
             ConsumersMax: ConsumerConflict::ConsumersMax;
             Unfiltered: ConsumerConflict::Unfiltered;
             Overlap: ConsumerConflict::Overlap;
         });
-        refusals_of_appends(golden);
+        rejections_of_appends(golden);
     });
 }
 
-fn refusals_of_appends(golden: &mut Golden) {
-    variants!(golden, IdRefusal {
-        NotGreater: IdRefusal::NotGreater;
-        Exhausted: IdRefusal::Exhausted;
-        NotOwnTopic: IdRefusal::NotOwnTopic;
-        StreamFull: IdRefusal::StreamFull;
-        Unmet: IdRefusal::Unmet(UnmetCondition::Sealed);
+fn rejections_of_appends(golden: &mut Golden) {
+    variants!(golden, IdRejection as IdRefusal {
+        NotGreater: IdRejection::NotGreater;
+        Exhausted: IdRejection::Exhausted;
+        NotOwnTopic: IdRejection::NotOwnTopic;
+        StreamFull: IdRejection::StreamFull;
+        Unmet: IdRejection::Unmet(UnmetCondition::Sealed);
     });
     variants!(golden, UnmetCondition as Unmet {
         Duplicate: UnmetCondition::Duplicate(300);

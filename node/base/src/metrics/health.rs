@@ -1,4 +1,4 @@
-//! The metrics that say which node this is, whether it can serve, whom it refuses, and what it finds wrong.
+//! The metrics that say which node this is, whether it can serve, whom it rejects, and what it finds wrong.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

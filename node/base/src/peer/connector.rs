@@ -25,10 +25,10 @@ impl Connector {
         &self.directory
     }
 
-    /// Connects to `address` and returns the other node's hello. With `expected`, any other node is refused.
+    /// Connects to `address` and returns the other node's hello. With `expected`, any other node is rejected.
     ///
     /// # Errors
-    /// The connection fails, or either side refuses (`PermissionDenied`).
+    /// The connection fails, or either side rejects (`PermissionDenied`).
     pub async fn connect(&self, address: &str, lane: Lane, expected: Option<NodeId>) -> io::Result<(Stream, Hello)> {
         let mut stream = self.dial(address).await?;
         let hello = hello::call(&mut stream, &self.directory, lane, expected).await?;

@@ -80,7 +80,7 @@ pub struct Directory {
     known: RwLock<Known>,
     /// Why this node's folder must not be used, once a peer has said so.
     condemned: watch::Sender<Option<String>>,
-    /// The current level of `storage.version`. Nodes whose build does not support it are refused.
+    /// The current level of `storage.version`. Nodes whose build does not support it are rejected.
     storage: watch::Sender<i16>,
 }
 
@@ -145,7 +145,7 @@ impl Directory {
         Self { is_rechecking: true, ..self }
     }
 
-    /// Sets whether nodes without a secret are refused. Whoever passes the peer port may run any command.
+    /// Sets whether nodes without a secret are rejected. Whoever passes the peer port may run any command.
     pub fn require_secret(&self, is_required: bool) {
         self.needs_secret.store(is_required, Ordering::Relaxed);
     }
@@ -209,7 +209,7 @@ impl Directory {
         self.storage.send_if_modified(|now| std::mem::replace(now, level.max(*now)) < level);
     }
 
-    /// Waits until the storage level exceeds what the sender of `hello` supports, and returns the refusal's text.
+    /// Waits until the storage level exceeds what the sender of `hello` supports, and returns the rejection's text.
     pub(super) async fn outgrown(&self, hello: &Hello) -> String {
         let mut storage = self.storage.subscribe();
         let level = storage.wait_for(|level| *level > hello.formats.storage).await.map_or(0, |level| *level);
@@ -357,7 +357,7 @@ impl Directory {
         self.condemned.send_replace(Some(reason));
     }
 
-    /// Waits until a peer refuses this node's folder permanently, and returns the reason.
+    /// Waits until a peer rejects this node's folder permanently, and returns the reason.
     pub async fn condemned(&self) -> String {
         let mut condemned = self.condemned.subscribe();
         let reason = condemned.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());

@@ -118,10 +118,10 @@ pub fn nobody(_address: String) -> BoxFuture<'static, io::Result<Testimony>> {
     Box::pin(std::future::ready(Err(io::ErrorKind::ConnectionRefused.into())))
 }
 
-/// The caller's side of the handshake. With `expected`, any other node is refused.
+/// The caller's side of the handshake. With `expected`, any other node is rejected.
 ///
 /// # Errors
-/// The connection fails, or either side refuses.
+/// The connection fails, or either side rejects.
 pub async fn call(io: &mut Stream, directory: &Directory, lane: Lane, expected: Option<NodeId>) -> io::Result<Hello> {
     let Testimony { hello, starts, .. } = in_time(introduce(io, directory, lane, expected)).await?;
     let hello = Hello { lane, ..hello };
@@ -130,7 +130,7 @@ pub async fn call(io: &mut Stream, directory: &Directory, lane: Lane, expected: 
         Some(_) => directory.admit(&hello, &starts, Occupant::Newcomer),
         None => directory.check_seed(&hello, &starts),
     };
-    verdict.map_err(|refusal| refused(&refusal.to_string()))?;
+    verdict.map_err(|rejection| refused(&rejection.to_string()))?;
     Ok(hello)
 }
 
@@ -193,18 +193,18 @@ fn obey(directory: &Directory, called: &Hello, verdict: Verdict, evidence: &Evid
     if matches!(check, SelfCheck::Resumed { .. }) {
         return Err(refused(RESUMED));
     }
-    let Err(refusal) = verdict else { return Ok(()) };
+    let Err(rejection) = verdict else { return Ok(()) };
 
-    match &refusal {
+    match &rejection {
         PeerRejection::OldCopy(_) if check == SelfCheck::Current => {}
         PeerRejection::OldCopy(reason) | PeerRejection::Duplicate(reason) => directory.condemn(reason.clone()),
         PeerRejection::Forked(reason) => directory.note_fork(called, reason),
         PeerRejection::Stranger(_) => {}
     }
-    Err(refused(&refusal.to_string()))
+    Err(refused(&rejection.to_string()))
 }
 
-/// The secret that the other node has proven, or why it is refused.
+/// The secret that the other node has proven, or why it is rejected.
 fn proven<'a>(directory: &'a Directory, proof: &Proof, side: Side, covered: &[u8]) -> Result<&'a Secret, ProofError> {
     let holds = |secret: &&Secret| {
         proof.holds(secret, side, covered) || (side == Side::Caller && planted::is(Bug::ProofUnchecked))
@@ -254,13 +254,13 @@ async fn read_evidence(io: &mut Stream, directory: &Directory, other: &Hello) ->
 /// The called side of the handshake. If the caller is a new process of a member, `inquire` looks for the previous one.
 ///
 /// # Errors
-/// The connection fails, the bytes are no hello, or this node refuses the caller.
+/// The connection fails, the bytes are no hello, or this node rejects the caller.
 pub async fn answer(io: &mut Stream, directory: &Directory, inquire: Inquire<'_>) -> io::Result<Hello> {
     let (hello, starts) = in_time(authenticate(io, directory)).await?;
 
     // The inquiry has its own deadline. If the caller gives up meanwhile, its next call finds the result recorded.
     let verdict = match starts {
-        Err(refusal) => Err(refusal),
+        Err(rejection) => Err(rejection),
         Ok(_) if hello.lane == Lane::Inquiry => Ok(()),
         Ok(starts) => directory.admit(&hello, &starts, find_occupant(directory, &hello, inquire).await),
     };
@@ -270,7 +270,7 @@ pub async fn answer(io: &mut Stream, directory: &Directory, inquire: Inquire<'_>
         if has_evidence(&verdict) {
             write_evidence(io, directory, &hello).await?;
         }
-        verdict.map_err(|refusal| refused(&refusal.to_string()))?;
+        verdict.map_err(|rejection| refused(&rejection.to_string()))?;
         write_starts(io, directory, &hello).await?;
         if hello.lane == Lane::Inquiry {
             write(io, V20, &directory.members_for(&hello)).await?;
@@ -347,8 +347,8 @@ async fn read_opening(io: &mut Stream) -> io::Result<Opening> {
     let (format, body) = read_any(io, HELLO_BYTES_MAX).await?;
     match format {
         HELLO => decode(&body),
-        // The first release reads a refusal only in its own format. Release 0.4.0 also sends this hello if it last met
-        // the first release at this address, and repeats the hello in the current format after any refusal.
+        // The first release reads a rejection only in its own format. Release 0.4.0 also sends this hello if it last
+        // met the first release at this address, and repeats the hello in the current format after any rejection.
         BASELINE => {
             let reason = baseline_rejection();
             write(io, BASELINE, &Answer::Err(FormatRejection(reason.clone()))).await?;

@@ -25,7 +25,7 @@ use super::connector::Connector;
 use super::frame::{FRAME_BYTES_MAX, Frame, Kind, Slices, read_length, read_rest};
 use super::hello::{Hello, Lane};
 use super::keepalive::{self, Activity};
-use super::refusal::RemoteError;
+use super::rejection::RemoteError;
 use crate::platform::formats::OLDEST;
 use crate::platform::{Stop, Stream};
 use crate::tasks::Tasks;
@@ -64,7 +64,7 @@ struct State {
     to: NodeId,
     lane: Lane,
     up: AtomicBool,
-    /// When the other node last refused a TCP connection.
+    /// When the other node last rejected a TCP connection.
     refused: Mutex<Option<Instant>>,
     /// Counts the connections made. After a change the other node may have lost all state.
     generation: AtomicU64,
@@ -160,7 +160,7 @@ impl Link {
         self.state.partial_responses.load(Ordering::Relaxed) > 0
     }
 
-    /// When the other node last refused a TCP connection.
+    /// When the other node last rejected a TCP connection.
     pub fn refused_at(&self) -> Option<Instant> {
         *self.state.refused.lock()
     }

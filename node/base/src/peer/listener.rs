@@ -21,7 +21,7 @@ use super::directory::Directory;
 use super::frame::{Frame, Kind, Service};
 use super::hello::{self, Hello, Lane, Testimony};
 use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
-use super::refusal::RemoteError;
+use super::rejection::RemoteError;
 use crate::log_limit::LogLimit;
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::platform::files::Files;
@@ -29,7 +29,7 @@ use crate::platform::{Listener, Stop, Stream};
 use crate::rpc::peer_requests::{PeerRequest, PeerResponse};
 use crate::rpc::subjects;
 
-/// Limits concurrent bootstrap connections. A refused node retries.
+/// Limits concurrent bootstrap connections. A rejected node retries.
 pub const BOOTSTRAP_CONNECTIONS_MAX: usize = 64;
 /// The time limit of a bootstrap connection.
 const BOOTSTRAP_TIME_MAX: Duration = Duration::from_secs(10);
@@ -122,7 +122,7 @@ pub struct Server {
 pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: Stop) {
     let mut connections = JoinSet::new();
     let lanes = Arc::new(Mutex::new(OpenLanes::default()));
-    let refusals = Arc::new(LogLimit::default());
+    let rejections = Arc::new(LogLimit::default());
     let gauge = server.metrics.connections.get_or_create_owned(&ListenerLabel { listener: "peer" });
     let connections_max = Files::allowed().for_nodes();
     loop {
@@ -132,7 +132,7 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
             Some(_ended) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok(stream) if (connections.len() as u64) < connections_max => {
-                    connections.spawn(connection(server.clone(), lanes.clone(), refusals.clone(), stream));
+                    connections.spawn(connection(server.clone(), lanes.clone(), rejections.clone(), stream));
                 }
                 Ok(_one_too_many) => tracing::warn!("too many connections from nodes, closing the new one"),
                 Err(error) => {
@@ -145,14 +145,14 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
     }
 }
 
-async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, refusals: Arc<LogLimit>, mut stream: Stream) {
+async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, rejections: Arc<LogLimit>, mut stream: Stream) {
     let peer = stream.peer_addr();
     stream.notice_death();
     let answered = hello::answer(&mut stream, &server.directory, &|address| server.services.inquire(address)).await;
     let hello = match answered {
         Ok(hello) => hello,
         Err(error) => {
-            if let Some(times) = refusals.count(&format!("{} {error}", peer.ip())) {
+            if let Some(times) = rejections.count(&format!("{} {error}", peer.ip())) {
                 tracing::info!(%peer, %error, times, "rejected a connection from a node");
             }
             return;
@@ -265,7 +265,7 @@ impl Server {
         Ok(Some(Box::pin(async move {
             let (kind, head, body) = match job.await {
                 Ok((head, body)) => (Kind::Answer, head, body),
-                Err(refusal) => (Kind::Failure, refusal.encode(), Vec::new()),
+                Err(rejection) => (Kind::Failure, rejection.encode(), Vec::new()),
             };
             drop(permit);
             Frame { kind, service, id, group, head, body }

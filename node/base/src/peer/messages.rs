@@ -100,7 +100,7 @@ pub enum BootstrapResponse {
     /// The founding is on disk.
     Founded,
     Joined(Joined),
-    /// The join is refused; the text is for the operator.
+    /// The join is rejected; the text is for the operator.
     Never(String),
     /// Another process runs as the joining node, which must mark its data directory. Requires peer format 20.
     Duplicate(String),

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::directory::Member;
 use super::listener::Server;
 use super::messages::{Heartbeat, Outlook};
-use super::refusal::RemoteError;
+use super::rejection::RemoteError;
 use super::*;
 use crate::metrics::Metrics;
 use crate::platform::formats::Formats;

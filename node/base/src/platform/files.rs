@@ -12,7 +12,7 @@ const TABLES_MAX: u64 = 8_192;
 /// Up to this many tables take precedence over clients.
 const TABLES_RESERVED_MAX: u64 = 512;
 const TABLES_MIN: u64 = 64;
-/// Reserved for the store's other files, outgoing connections, connections being refused, and the process itself.
+/// Reserved for the store's other files, outgoing connections, connections being rejected, and the process itself.
 const OTHERS: u64 = 192;
 /// A node with fewer clients is of no use, whatever the limit.
 const CLIENTS_MIN: u64 = 8;

@@ -1,5 +1,5 @@
 //! How many bytes may be admitted for appending and not yet be committed, over all partitions of the node.
-//! Invariant: what waits is at most `QUEUE_FACTOR` times the budget; above it appends are refused, below they wait.
+//! Invariant: what waits is at most `QUEUE_FACTOR` times the budget; above it appends are rejected, below they wait.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -27,14 +27,14 @@ impl AppendBudget {
         Self { permits: Arc::new(Semaphore::new(bytes)), bytes, admitted: Arc::default() }
     }
 
-    /// Lets `bytes` into a queue, or refuses when too much waits already.
+    /// Lets `bytes` into a queue, or rejects when too much waits already.
     pub fn admit(&self, bytes: usize) -> Option<Admission> {
         let before = self.admitted.fetch_add(bytes, Ordering::Relaxed);
         let admission = Admission { admitted: self.admitted.clone(), bytes };
         (before < self.bytes * (1 + QUEUE_FACTOR)).then_some(admission)
     }
 
-    /// Like [`Self::admit`], for a marker, which is never refused.
+    /// Like [`Self::admit`], for a marker, which is never rejected.
     pub fn admit_anyway(&self, bytes: usize) -> Admission {
         self.admitted.fetch_add(bytes, Ordering::Relaxed);
         Admission { admitted: self.admitted.clone(), bytes }
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn refuses_what_would_wait_too_long_and_recovers() {
+    async fn rejects_what_would_wait_too_long_and_recovers() {
         let budget = AppendBudget::new(100);
         let held: Vec<_> = (0..3).map(|_| budget.admit(100).unwrap()).collect();
         assert!(budget.admit(1).is_none());

@@ -1,5 +1,5 @@
-//! Keeps the order of appends that are in flight together. A sender resends a refused append, so the appends behind it
-//! in the same *chain* must be refused too, even if the partition has recovered by then.
+//! Keeps the order of appends that are in flight together. A sender resends a rejected append, so the appends behind it
+//! in the same *chain* must be rejected too, even if the partition has recovered by then.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

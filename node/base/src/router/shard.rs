@@ -3,7 +3,7 @@
 //! Reads bypass the queue and use the replicated machine directly.
 use model::assign::Assignor;
 use model::coordinator::transaction::{Changed, PendingCommit, TransactionChange, TransactionCode};
-use model::coordinator::{Beat, Beaten, Code, Command, GrowthRefusal, Join, Reply, Share, Sync, Who};
+use model::coordinator::{Beat, Beaten, Code, Command, GrowthRejection, Join, Reply, Share, Sync, Who};
 use model::level::LevelTooLow;
 use model::limits::GROUP_ID_BYTES_MAX;
 use tokio::sync::{mpsc, oneshot};
@@ -38,21 +38,21 @@ pub enum CoordinatorError {
     /// The cluster's storage level does not allow the request.
     #[error(transparent)]
     Level(LevelTooLow),
-    /// The group refuses.
+    /// The group rejects.
     #[error(transparent)]
     Refused(#[from] Code),
-    /// The coordinator of a transactional id refuses.
+    /// The coordinator of a transactional id rejects.
     #[error(transparent)]
     Transaction(#[from] TransactionCode),
 }
 
-impl From<GrowthRefusal> for CoordinatorError {
-    fn from(refusal: GrowthRefusal) -> Self {
-        match refusal {
-            GrowthRefusal::Full(code) => CoordinatorError::Refused(code),
-            GrowthRefusal::GroupId => CoordinatorError::LongGroupId,
-            GrowthRefusal::MemberId => CoordinatorError::LongMemberId,
-            GrowthRefusal::Transaction(code) => CoordinatorError::Transaction(code),
+impl From<GrowthRejection> for CoordinatorError {
+    fn from(rejection: GrowthRejection) -> Self {
+        match rejection {
+            GrowthRejection::Full(code) => CoordinatorError::Refused(code),
+            GrowthRejection::GroupId => CoordinatorError::LongGroupId,
+            GrowthRejection::MemberId => CoordinatorError::LongMemberId,
+            GrowthRejection::Transaction(code) => CoordinatorError::Transaction(code),
         }
     }
 }
@@ -152,7 +152,7 @@ impl ShardHandle {
     /// Queues a request and waits for its response.
     ///
     /// # Errors
-    /// The actor's refusal, or `Unavailable` if the queue is full or the actor is gone.
+    /// The actor's rejection, or `Unavailable` if the queue is full or the actor is gone.
     pub async fn request<T>(
         &self,
         request: impl FnOnce(ReplySender<T>) -> GroupRequest,

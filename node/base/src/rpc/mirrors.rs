@@ -1,6 +1,6 @@
 //! The steps that a migration sends to the leader of a partition, and their outcomes (ADR 057).
 use bytes::Bytes;
-use model::mirror::{Mirror, MirrorChange, MirrorRefusal};
+use model::mirror::{Mirror, MirrorChange, MirrorRejection};
 use model::stream::{Replaces, Ttl};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -54,7 +54,7 @@ pub enum MirrorError {
     #[error("there is no such topic or partition")]
     UnknownPartition,
     #[error(transparent)]
-    Refused(#[from] MirrorRefusal),
+    Refused(#[from] MirrorRejection),
     #[error("the batch at offset {offset} cannot be copied: {reason}")]
     InvalidBatch { offset: i64, reason: String },
     /// Repeating the step does not help.

@@ -146,7 +146,7 @@ pub enum PeerResponse {
     Places(Vec<Option<OffsetLookup>>),
     /// By group id.
     ConsumerGroups(Vec<ConsumerGroup>),
-    /// The group's state, or its refusal.
+    /// The group's state, or its rejection.
     Rebalance(Result<Rebalanced, Code>),
     /// In order of the groups.
     Queues(Vec<(GroupId, QueueStats)>),
@@ -176,7 +176,7 @@ pub enum PeerResponse {
     Clients(Report<Vec<ClientReport>>),
     Strings(Report<StringsState>),
     Transactions(Report<TransactionResponse>),
-    /// The group, or its refusal.
+    /// The group, or its rejection.
     ShareGroup(Report<Result<ShareSummary, Code>>),
     Archiver(Report<ArchiverReport>),
     Backup(Report<BackupResponse>),

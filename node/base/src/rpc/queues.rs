@@ -8,7 +8,7 @@ use std::io;
 use bytes::Bytes;
 use model::cursor::ackset::{CursorId, Verdict};
 use model::named::Report;
-use model::stream::{IdRefusal, Position, WantedId};
+use model::stream::{IdRejection, Position, WantedId};
 use serde::{Deserialize, Serialize};
 
 use super::mirrors::{MirrorError, MirrorStatus};
@@ -189,7 +189,7 @@ pub enum Unpublished {
     Failed(String),
     /// The stream has rejected the requested id or a condition of the append. Sent only to a publisher that has asked
     /// for an id.
-    Id(IdRefusal),
+    Id(IdRejection),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

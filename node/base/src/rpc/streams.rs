@@ -18,8 +18,8 @@ use model::named::{Named, Report};
 pub use model::stream::TrimStrategy;
 use model::stream::{
     Claimed, ConsumerView, Contents, Count, CursorRef, DeletePolicy, DeleteResult, Delivered, Expiring, Id,
-    NamedCursorView, Outline, Pending, Position, ReaderRef, Receipt, Renewal, Rules, StreamRefusal, StreamView, Terms,
-    TrimPlan, TrimStep, Unsent, Usage,
+    NamedCursorView, Outline, Pending, Position, ReaderRef, Receipt, Renewal, Rules, StreamRejection, StreamView,
+    Terms, TrimPlan, TrimStep, Unsent, Usage,
 };
 use serde::{Deserialize, Serialize};
 use wire::kafka::batch::Record;
@@ -547,7 +547,7 @@ pub enum CallError {
     #[serde(rename = "Again")]
     Retry,
     #[error(transparent)]
-    Refused(#[from] StreamRefusal),
+    Refused(#[from] StreamRejection),
     #[error("the log's leader already has {0} cursors: remove a cursor, or raise limits.cursors_max")]
     CursorsMax(usize),
     #[error(transparent)]
@@ -571,7 +571,7 @@ impl Call {
 
 impl CursorCall {
     /// Returns whether this call is valid only for a Redis consumer group, which is a cursor without leases. For any
-    /// other cursor the leader rejects such a call with `StreamRefusal::Exists`, which gateways of every release
+    /// other cursor the leader rejects such a call with `StreamRejection::Exists`, which gateways of every release
     /// understand.
     pub fn is_for_group(&self) -> bool {
         match self {

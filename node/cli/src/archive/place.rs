@@ -27,7 +27,7 @@ const FLAGS: [(&str, &str); 6] = [
 
 #[derive(Debug, Args)]
 pub struct Place {
-    // Text, since clap repeats a value that it refuses.
+    // Text, since clap repeats a value that it rejects.
     /// Archive location: a directory, or s3://bucket/prefix
     #[arg(value_name = "LOCATION")]
     place: String,

@@ -28,7 +28,7 @@ use wire::kafka::batch::{Batch, BatchBuilder, HEADER_BYTES, Record};
 use self::shares::{ShareStarts, saved_starts};
 use super::{Options, SOON_MS, TORN_WARNING, verify};
 
-/// The configs while the records arrive. The topic's own may be younger than its records, and refuse them.
+/// The configs while the records arrive. The topic's own may be younger than its records, and reject them.
 const WHILE_LOADING: [(&str, &str); 6] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),

@@ -1,4 +1,4 @@
-//! The audit log: who was refused, and who changed the cluster. Repeated refusals are counted; changes never are.
+//! The audit log: who was rejected, and who changed the cluster. Repeated rejections are counted; changes never are.
 //! Never: logs a password, a key, a token or a message.
 use std::fmt::Display;
 
@@ -14,15 +14,15 @@ pub(super) struct Audit {
 }
 
 impl Access {
-    /// Records that `caller` is turned away, and returns `refusal`.
-    pub fn refuse(&self, caller: &Caller, refusal: AccessError) -> AccessError {
-        self.note_refusal(caller, refusal, "");
-        refusal
+    /// Records that `caller` is turned away, and returns `rejection`.
+    pub fn reject(&self, caller: &Caller, rejection: AccessError) -> AccessError {
+        self.note_rejection(caller, rejection, "");
+        rejection
     }
 
     /// A client can choose `detail`. Strangers are counted apart, so that many of them do not crowd out the lines
     /// about users.
-    pub(super) fn note_refusal(&self, caller: &Caller, reason: impl Display, detail: impl Display) {
+    pub(super) fn note_rejection(&self, caller: &Caller, reason: impl Display, detail: impl Display) {
         let Caller { principal, protocol, address, .. } = caller;
         self.metrics().health.refused.get_or_create(protocol).inc();
 

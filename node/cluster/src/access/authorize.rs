@@ -42,7 +42,7 @@ impl std::error::Error for Forbidden {}
 
 impl Access {
     /// Asks whether `caller` may do `A` to `guarded`. Unless the cluster is open, a right that the caller lacks is
-    /// listed; in a closed cluster it is refused and logged too, unless the right is strict and the cluster is not.
+    /// listed; in a closed cluster it is rejected and logged too, unless the right is strict and the cluster is not.
     ///
     /// # Errors
     /// The first right that the caller lacks.
@@ -72,7 +72,7 @@ impl Access {
             self.note_lack(caller, &right, is_served);
             if switches.authorization == Authorization::Closed && !is_served {
                 self.note_companions(caller, &right, || guarded.rights(operation, &image));
-                self.note_refusal(caller, "missing permission: ", format_args!("{right}; {verdict}"));
+                self.note_rejection(caller, "missing permission: ", format_args!("{right}; {verdict}"));
                 return Err(Forbidden { user: caller.principal.name().to_owned(), right: Box::new(right) });
             }
         }
@@ -95,7 +95,7 @@ impl Access {
         Some(verdict)
     }
 
-    /// Like [`Self::authorize`] for what a page or a list shows unasked: a refusal is neither listed nor logged.
+    /// Like [`Self::authorize`] for what a page or a list shows unasked: a rejection is neither listed nor logged.
     pub fn authorize_quietly<A: Action, T: Guarded>(&self, caller: &Caller, _: A, guarded: T) -> Option<Permit<A, T>> {
         self.may(caller, A::OPERATION, &guarded).then(|| Permit::node(guarded))
     }

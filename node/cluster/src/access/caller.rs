@@ -62,7 +62,7 @@ impl Principal {
         (*self != Self::Owner).then(|| self.name())
     }
 
-    /// Whether requiring logins refuses this principal.
+    /// Whether requiring logins rejects this principal.
     pub fn lacks_login(&self) -> bool {
         matches!(self, Self::Anonymous | Self::Configured(_))
     }
@@ -118,7 +118,7 @@ impl Caller {
         self.is_encrypted
     }
 
-    /// Whether requiring TLS refuses this caller. The node token on its own machine ends every lock-out.
+    /// Whether requiring TLS rejects this caller. The node token on its own machine ends every lock-out.
     pub(super) fn lacks_tls(&self) -> bool {
         !(self.is_encrypted || (self.principal == Principal::Owner && self.is_local))
     }
@@ -153,7 +153,7 @@ impl Access {
 
         let handshake = async { self.tls_server().ok_or(io::Error::other(NO_CERTIFICATE))?.accept(stream).await };
         let accepted = timeout(within, handshake).await.unwrap_or_else(|late| Err(late.into()));
-        let (stream, certificate) = accepted.inspect_err(|error| self.note_refusal(&plain, "TLS fails: ", error))?;
+        let (stream, certificate) = accepted.inspect_err(|error| self.note_rejection(&plain, "TLS fails: ", error))?;
         let certified = certificate.and_then(|der| name_in(&der, self.settings().user_from));
         Ok((stream, Caller { is_encrypted: true, certified, ..plain }))
     }

@@ -1,5 +1,5 @@
 //! The certificate that this node shows to clients: from the operator's files, or else signed with the cluster's CA.
-//! Invariant: files that cannot be used replace nothing, and neither do files that more clients would refuse.
+//! Invariant: files that cannot be used replace nothing, and neither do files that more clients would reject.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ impl Validity {
         Self::of(&certificate, "the cluster's CA".to_owned()).ok()
     }
 
-    /// Why clients refuse the certificate at `now_ms`.
+    /// Why clients reject the certificate at `now_ms`.
     fn fault(&self, now_ms: i64) -> Option<String> {
         let Self { holder, begins, ends } = self;
         if now_ms > epoch_ms(*ends) {
@@ -230,7 +230,7 @@ impl Access {
         }
     }
 
-    /// Why clients refuse the certificate that this node shows, if its time is the reason.
+    /// Why clients reject the certificate that this node shows, if its time is the reason.
     pub fn certificate_fault(&self) -> Option<String> {
         let _renewed = self.tls_server();
         let now_ms = self.clock().wall_ms();
@@ -307,14 +307,14 @@ mod tests {
     fn a_chain_replaces_no_chain_that_serves_more_clients() {
         let [valid, expired, early, of_expired] =
             [state(0..9, 0..9), state(0..4, 0..9), state(6..9, 0..9), state(0..9, 0..4)];
-        let refusal = |new: &State, old: &State| new.check_against(old, 5_000).err().map(|error| error.to_string());
-        assert!(refusal(&expired, &valid).unwrap().ends_with("expired at 1970-01-01T00:00:04 UTC"));
-        assert!(refusal(&early, &valid).unwrap().contains("is not valid before"));
-        assert!(refusal(&of_expired, &valid).unwrap().contains("CA expired"));
-        assert!(refusal(&expired, &of_expired).is_some());
+        let rejection = |new: &State, old: &State| new.check_against(old, 5_000).err().map(|error| error.to_string());
+        assert!(rejection(&expired, &valid).unwrap().ends_with("expired at 1970-01-01T00:00:04 UTC"));
+        assert!(rejection(&early, &valid).unwrap().contains("is not valid before"));
+        assert!(rejection(&of_expired, &valid).unwrap().contains("CA expired"));
+        assert!(rejection(&expired, &of_expired).is_some());
 
         for (new, old) in [(&valid, &expired), (&early, &expired), (&of_expired, &of_expired)] {
-            assert_eq!(refusal(new, old), None);
+            assert_eq!(rejection(new, old), None);
         }
         assert!(early.check_against(&valid, 7_000).is_ok(), "its time has come");
         assert!(valid.shown.unwrap().fault(10_000).is_some(), "it expires while it is shown");

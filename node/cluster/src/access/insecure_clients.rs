@@ -1,4 +1,4 @@
-//! The clients that requiring TLS or logins would refuse: those that are connected, and those that lately were.
+//! The clients that requiring TLS or logins would reject: those that are connected, and those that lately were.
 //! Bounded by `VISITORS_MAX`; a longer list would tell an operator nothing more.
 use std::collections::BTreeMap;
 use std::sync::Arc;

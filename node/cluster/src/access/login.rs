@@ -65,7 +65,7 @@ impl Access {
                     outcome => return outcome,
                 }
             } else {
-                self.catch_up_before_refusal(began).await?;
+                self.catch_up_before_rejection(began).await?;
             }
             if self.image().security().changes != changes
                 && let Some(principal) = self.check(caller, name, password, known).await
@@ -130,7 +130,7 @@ impl Access {
                 return Ok((user, last));
             }
         }
-        self.catch_up_before_refusal(began).await?;
+        self.catch_up_before_rejection(began).await?;
         Err(if is_outdated() { AccessError::Unsure } else { self.wrong_login(caller, name.as_bytes()) })
     }
 
@@ -155,28 +155,28 @@ impl Access {
         match self.certified(caller).await {
             Some(user) => Ok(user),
             None => {
-                self.catch_up_before_refusal(Instant::now()).await?;
+                self.catch_up_before_rejection(Instant::now()).await?;
                 self.certified(caller).await.ok_or_else(|| self.wrong_login(caller, b""))
             }
         }
     }
 
-    /// Refuses a login whose message cannot be read.
-    pub async fn refuse_login(&self, caller: &Caller) -> AccessError {
+    /// Rejects a login whose message cannot be read.
+    pub async fn reject_login(&self, caller: &Caller) -> AccessError {
         tokio::time::sleep(REFUSED_AFTER).await;
         self.wrong_login(caller, b"")
     }
 
-    /// Refuses a login that exceeds the size limit of its port, and was therefore not read.
-    pub async fn refuse_oversized_login(&self, caller: &Caller) -> AccessError {
+    /// Rejects a login that exceeds the size limit of its port, and was therefore not read.
+    pub async fn reject_oversized_login(&self, caller: &Caller) -> AccessError {
         tokio::time::sleep(REFUSED_AFTER).await;
-        self.note_refusal(caller, "invalid token: ", "the login is too large; a token can have up to 16 KiB");
+        self.note_rejection(caller, "invalid token: ", "the login is too large; a token can have up to 16 KiB");
         AccessError::WrongLogin
     }
 
-    pub async fn refuse_token(&self, caller: &Caller) -> AccessError {
+    pub async fn reject_token(&self, caller: &Caller) -> AccessError {
         tokio::time::sleep(REFUSED_AFTER).await;
-        self.refuse(caller, AccessError::WrongToken)
+        self.reject(caller, AccessError::WrongToken)
     }
 
     /// The token that this process has made. It gives all rights on this node's admin port.
@@ -194,7 +194,7 @@ impl Access {
         self.image().security().users.get(name).map(|user| Principal::of_user(name, user))
     }
 
-    pub(super) async fn catch_up_before_refusal(&self, began: Instant) -> Result<(), AccessError> {
+    pub(super) async fn catch_up_before_rejection(&self, began: Instant) -> Result<(), AccessError> {
         sleep_until(began + REFUSED_AFTER).await;
         if self.check_image().await { Ok(()) } else { Err(AccessError::Unsure) }
     }
@@ -202,7 +202,7 @@ impl Access {
     /// Only the name of a user is logged: any other may be a password in the wrong field.
     fn wrong_login(&self, caller: &Caller, name: &[u8]) -> AccessError {
         let user = str::from_utf8(name).ok().and_then(|name| self.principal(name));
-        self.refuse(&caller.as_principal(user.unwrap_or(Principal::Anonymous)), AccessError::WrongLogin)
+        self.reject(&caller.as_principal(user.unwrap_or(Principal::Anonymous)), AccessError::WrongLogin)
     }
 }
 

@@ -59,8 +59,8 @@ impl Access {
         }
     }
 
-    /// A refusal ends a request at its first missing right, but the rules for `amq.nats` and for its subjects are only
-    /// of use together. The list leaves out what is noted here and allowed.
+    /// A rejection ends a request at its first missing right, but the rules for `amq.nats` and for its subjects are
+    /// only of use together. The list leaves out what is noted here and allowed.
     pub(super) fn note_companions<'a>(&self, caller: &Caller, refused: &Right<'_>, all: impl Fn() -> Vec<Right<'a>>) {
         if subject_of(&refused.resource).is_some() {
             let exchange = Resource { key: None, ..refused.resource.clone() };
@@ -84,7 +84,7 @@ impl Access {
         if subject.is_some_and(may_read) {
             return;
         }
-        // Any word stands in for a wildcard, which a grant with a look-around would refuse as such.
+        // Any word stands in for a wildcard, which a grant with a look-around would reject as such.
         let key = binding_key(pattern);
         let withheld = if may_read(&key.replace(['*', '#'], "_")) { subject } else { Some(key.as_str()) };
         if let Some(key) = withheld {

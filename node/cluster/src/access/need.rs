@@ -7,7 +7,7 @@ use super::{Access, AccessError, Caller, Principal};
 pub struct RequiredAccess {
     pub role: Role,
     pub act: AccessKind,
-    /// A caller without a login is refused even while the cluster requires none.
+    /// A caller without a login is rejected even while the cluster requires none.
     pub is_security: bool,
 }
 
@@ -58,7 +58,7 @@ impl Access {
         if need.act != AccessKind::Look && caller.principal != Principal::Owner {
             self.await_membership().await?;
         }
-        self.allows(caller, need).map_err(|refusal| self.refuse(caller, refusal))?;
+        self.allows(caller, need).map_err(|rejection| self.reject(caller, rejection))?;
         drop(self.visit(caller));
         Ok(())
     }

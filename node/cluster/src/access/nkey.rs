@@ -87,9 +87,9 @@ pub async fn log_in_by_nkey(
         return Ok(login);
     }
 
-    Box::pin(access.catch_up_before_refusal(began)).await?;
+    Box::pin(access.catch_up_before_rejection(began)).await?;
     check().ok_or_else(|| {
-        access.note_refusal(caller, "the nkey is unknown, or its signature is invalid", "");
+        access.note_rejection(caller, "the nkey is unknown, or its signature is invalid", "");
         AccessError::WrongLogin
     })
 }
@@ -108,8 +108,8 @@ mod tests {
             changed.replace_range(at..=at, if KEY.as_bytes()[at] == b'A' { "B" } else { "A" });
             assert!(parse_nkey(&changed).is_err() && parse_nkey(&KEY[..at]).is_err(), "{at}");
         }
-        let refusal = parse_nkey(&format!("SU{KEY}")).unwrap_err().to_string();
-        assert!(refusal.contains("seed") && !refusal.contains(KEY));
+        let rejection = parse_nkey(&format!("SU{KEY}")).unwrap_err().to_string();
+        assert!(rejection.contains("seed") && !rejection.contains(KEY));
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! A connection's handle on the rates that hold for it. It follows the connection's user and name, and the table.
-//! Invariant: while the table is empty, a request costs one atomic load. Never refuses or drops anything.
+//! Invariant: while the table is empty, a request costs one atomic load. Never rejects or drops anything.
 mod meter;
 mod meters;
 #[cfg(test)]

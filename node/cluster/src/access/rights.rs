@@ -195,7 +195,7 @@ impl Guarded for coordinator::Command {
     }
 }
 
-/// An ACL that denies the queue's topic also refuses the queue. One that allows the topic replaces no grant.
+/// An ACL that denies the queue's topic also rejects the queue. One that allows the topic replaces no grant.
 impl Guarded for Queue {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         let on_topic = match operation {

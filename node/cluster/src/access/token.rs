@@ -7,7 +7,7 @@
 mod fetch;
 mod jwt;
 mod key_cache;
-mod refusal;
+mod rejection;
 #[cfg(test)]
 mod tests;
 mod verifier;
@@ -27,7 +27,7 @@ use super::expiry::Expiry;
 use super::{Access, AccessError, Caller, Principal};
 
 pub use jwt::{Jwk, Jwt};
-pub use refusal::TokenRefusal;
+pub use rejection::TokenRejection;
 pub use verifier::Verifier;
 
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,31 +93,31 @@ impl<'a> Tokens<'a> {
         Box::pin(async move {
             let began = Instant::now();
             let port = Some(caller.protocol.listener);
-            let mut refusal = match self.check_token(token, port).await {
+            let mut rejection = match self.check_token(token, port).await {
                 Ok(verified) => return Ok(verified.principal),
-                Err(refusal) => refusal,
+                Err(rejection) => rejection,
             };
 
-            self.access.catch_up_before_refusal(began).await?;
-            if matches!(refusal, TokenRefusal::Unbound { .. }) {
+            self.access.catch_up_before_rejection(began).await?;
+            if matches!(rejection, TokenRejection::Unbound { .. }) {
                 match self.check_token(token, port).await {
                     Ok(verified) => return Ok(verified.principal),
-                    Err(current) => refusal = current,
+                    Err(current) => rejection = current,
                 }
             }
-            self.access.note_refusal(caller, "invalid token: ", &refusal);
-            match refusal {
-                TokenRefusal::KeysUnavailable { .. } => Err(AccessError::Unsure),
+            self.access.note_rejection(caller, "invalid token: ", &rejection);
+            match rejection {
+                TokenRejection::KeysUnavailable { .. } => Err(AccessError::Unsure),
                 _ => Err(AccessError::WrongLogin),
             }
         })
     }
 
-    /// Checks a token for `port`, or for any port. A refusal is neither delayed nor logged.
+    /// Checks a token for `port`, or for any port. A rejection is neither delayed nor logged.
     ///
     /// # Errors
     /// The reason why the token proves no user.
-    pub async fn check_token(self, token: &[u8], port: Option<&str>) -> Result<VerifiedToken, TokenRefusal> {
+    pub async fn check_token(self, token: &[u8], port: Option<&str>) -> Result<VerifiedToken, TokenRejection> {
         let jwt = Jwt::parse(token)?;
         let candidates = self.access.0.verifier.candidates(&jwt, port)?;
 
@@ -127,14 +127,14 @@ impl<'a> Tokens<'a> {
                 break;
             }
             let other = self.check_with(&jwt, issuer).await;
-            if matches!(other, Ok(_) | Err(TokenRefusal::KeysUnavailable { .. } | TokenRefusal::Unbound { .. })) {
+            if matches!(other, Ok(_) | Err(TokenRejection::KeysUnavailable { .. } | TokenRejection::Unbound { .. })) {
                 outcome = other;
             }
         }
         outcome
     }
 
-    async fn check_with(self, jwt: &Jwt<'_>, name: &str) -> Result<VerifiedToken, TokenRefusal> {
+    async fn check_with(self, jwt: &Jwt<'_>, name: &str) -> Result<VerifiedToken, TokenRejection> {
         let settings = &self.issuers()[name];
         let expires_ms = jwt.check_lifetime(self.access.clock().wall_ms())?;
         self.access.0.verifier.check_signature(jwt, name).await?;
@@ -143,7 +143,7 @@ impl<'a> Tokens<'a> {
         let issuer = name.to_owned();
         let image = self.access.image();
         let Some((name, user)) = image.security().user_bound_to(&binding_of(settings, &subject)) else {
-            return Err(TokenRefusal::Unbound { issuer, subject });
+            return Err(TokenRejection::Unbound { issuer, subject });
         };
         let expiry = Expiry::default();
         self.access.0.expiries.set(&expiry, Some(expires_ms + jwt::LEEWAY_MS));
@@ -157,7 +157,7 @@ impl<'a> Tokens<'a> {
     /// `WrongLogin` if the new login is that of another user.
     pub fn renew(self, caller: &Caller, renewed: &Principal) -> Result<(), AccessError> {
         if caller.principal != *renewed {
-            self.access.note_refusal(caller, "a login cannot be renewed by another user: ", renewed);
+            self.access.note_rejection(caller, "a login cannot be renewed by another user: ", renewed);
             return Err(AccessError::WrongLogin);
         }
         if let (Principal::User { expiry, .. }, Principal::User { expiry: new, .. }) = (&caller.principal, renewed) {

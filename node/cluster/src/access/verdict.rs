@@ -1,5 +1,5 @@
 //! Which role or rule decides about a right, whether or not the cluster is closed.
-//! Invariant: what nothing allows is refused; only the role admin passes an ACL that denies.
+//! Invariant: what nothing allows is rejected; only the role admin passes an ACL that denies.
 use std::fmt;
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How often groups are checked for dead leaders.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The least time between two campaigns of one group. Voters refuse until the dead leader's lease expires.
+/// The least time between two campaigns of one group. Voters reject until the dead leader's lease expires.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the lease of a silent leader may outlast the moment at which its node counts as dead. No candidate gets
 /// votes during that time.
@@ -33,7 +33,7 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
     let mut orphans: BTreeMap<GroupId, Orphan> = BTreeMap::new();
     loop {
         sleep(CHECK_INTERVAL).await;
-        peers.refusals().into_iter().for_each(|(node, at)| router.refused(node, at));
+        peers.rejections().into_iter().for_each(|(node, at)| router.refused(node, at));
         if !router.has_dead() {
             orphans.clear();
             continue;

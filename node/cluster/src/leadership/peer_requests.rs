@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use model::{GroupId, NodeId, ReplicaId};
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::peer_requests::{Member, Quorum};
 
 use super::{Leaders, backlog};

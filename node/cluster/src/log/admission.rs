@@ -5,7 +5,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use model::controller::topology::KindRefusal;
+use model::controller::topology::KindRejection;
 use node_base::message::{BATCH_BYTES_MAX, PROPERTIES, without_foreign_user_ids};
 use wire::compression::Compression;
 use wire::kafka::batch::{self, Batch, BatchError, RecordFacts};
@@ -44,7 +44,7 @@ pub enum InvalidBatch {
     Keyless { records: Vec<i32> },
     /// The batch is transactional, and its topic is a stream's own.
     #[error(transparent)]
-    Kind(KindRefusal),
+    Kind(KindRejection),
 }
 
 /// Validates the batches of one request, and limits how many bytes they may decompress to.
@@ -134,7 +134,7 @@ impl BatchValidator {
         Ok(())
     }
 
-    /// An error refuses the whole batch, and names its invalid records.
+    /// An error rejects the whole batch, and names its invalid records.
     fn check_records(&self, batch: &Batch, rules: Rules) -> Result<Findings, InvalidBatch> {
         let left = self.unpacked_left.get();
         let mut room = left.min(BATCH_BYTES_MAX);
@@ -318,8 +318,8 @@ mod tests {
             }
             let batch = builder.build().unwrap();
             assert!(admit(batch.clone(), RULES).is_ok());
-            let refusal = admit(batch, Rules { keyed: true, ..RULES }).unwrap_err();
-            assert_eq!(refusal, InvalidBatch::Keyless { records: vec![1, 3] });
+            let rejection = admit(batch, Rules { keyed: true, ..RULES }).unwrap_err();
+            assert_eq!(rejection, InvalidBatch::Keyless { records: vec![1, 3] });
         }
         assert!(admit(batch(Compression::Lz4), Rules { keyed: true, ..RULES }).is_ok());
     }
@@ -371,8 +371,8 @@ mod tests {
             batch(Compression::None),
             "the records have their own times"
         );
-        let refusal = admit(stamped, Rules { clock_ms: None, ..RULES }).unwrap_err();
-        assert_eq!(refusal, InvalidBatch::LogAppendTime);
+        let rejection = admit(stamped, Rules { clock_ms: None, ..RULES }).unwrap_err();
+        assert_eq!(rejection, InvalidBatch::LogAppendTime);
     }
 
     #[test]

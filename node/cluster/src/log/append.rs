@@ -9,9 +9,9 @@ use model::controller::migrations::Side;
 use model::controller::{Image, Topic};
 use model::cursor::MessageMeta;
 use model::limits::ABORTED_TRANSACTIONS_MAX;
-use model::machine::{AppendError, TransactionRefusal};
+use model::machine::{AppendError, TransactionRejection};
 use model::record::BatchFacts;
-use model::stream::{IdRefusal, UnmetCondition, mirror};
+use model::stream::{IdRejection, UnmetCondition, mirror};
 use model::transaction::{self, End, ProducerEpoch, Step};
 use node_base::router::{AppendChain, AppendJob, ChainGuard, Committed, LocalPartition, Refused};
 use node_base::trace::TracedOperation;
@@ -31,7 +31,7 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(6);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// After a mirror has recorded a rejected write, its leader rejects writers for this long without an entry.
-const MIRROR_REFUSAL_INTERVAL_MS: u64 = 5_000;
+const MIRROR_REJECTION_INTERVAL_MS: u64 = 5_000;
 /// Lower in this crate's tests, so that they reach it.
 pub(super) const ABORTED_MAX: usize = if cfg!(test) { 40 } else { ABORTED_TRANSACTIONS_MAX };
 
@@ -63,7 +63,7 @@ impl Log {
             let decided = tokio::select! {
                 biased;
                 decided = log.committed(partition, outcome, enqueued_at + timeout) => decided,
-                () = until_quorum_is_lost(&local, enqueued_at) => Err(log.refusal(partition, Refused::Unknown(None))),
+                () = until_quorum_is_lost(&local, enqueued_at) => Err(log.rejection(partition, Refused::Unknown(None))),
             };
             let appended = decided.map(|committed| {
                 local.traffic().produced_bytes.inc_by(bytes as u64);
@@ -80,7 +80,7 @@ impl Log {
     }
 
     /// Appends the marker of a transaction; it is enqueued by this call, and the future waits until it is applied.
-    /// Succeeds too if the transaction is not open here. Neither a full disk nor the node's budget refuses a marker,
+    /// Succeeds too if the transaction is not open here. Neither a full disk nor the node's budget rejects a marker,
     /// since readers wait for it.
     ///
     /// # Errors
@@ -123,7 +123,7 @@ impl Log {
         deadline: Instant,
     ) -> Result<Committed, Error> {
         match timeout_at(deadline, outcome).await {
-            Ok(Ok(decided)) => decided.map_err(|refused| self.refusal(partition, refused)),
+            Ok(Ok(decided)) => decided.map_err(|refused| self.rejection(partition, refused)),
             Ok(Err(_dropped)) => Err(Error::Unavailable("the partition failed and is restarting".to_owned())),
             Err(_elapsed) => Err(Error::Timeout),
         }
@@ -162,7 +162,7 @@ impl Log {
         Ok(outcome)
     }
 
-    pub(super) fn refusal(&self, partition: PartitionRef, refused: Refused) -> Error {
+    pub(super) fn rejection(&self, partition: PartitionRef, refused: Refused) -> Error {
         let leader = |hint| {
             let known = self.group(partition).map(|group| self.leader(group)).unwrap_or_default();
             // The hint comes from the Raft group itself; the heartbeats may know better by now.
@@ -190,7 +190,7 @@ fn note_of(step: Step) -> MessageMeta {
     MessageMeta { transaction: Some(step), ..MessageMeta::default() }
 }
 
-/// Refuses a new transaction while the partition remembers too many aborted ones. Replicas differ in that number, so
+/// Rejects a new transaction while the partition remembers too many aborted ones. Replicas differ in that number, so
 /// apply cannot judge it.
 fn check_aborted_count(local: &LocalPartition, batches: &[Bytes]) -> Result<(), AppendError> {
     let first = batches.first().and_then(|batch| BatchFacts::read(batch).ok());
@@ -198,7 +198,7 @@ fn check_aborted_count(local: &LocalPartition, batches: &[Bytes]) -> Result<(), 
         let is_open = first.is_some_and(|facts| machine.open_transaction(facts.producer_id).is_some());
         !is_open && machine.aborted_count() >= ABORTED_MAX
     });
-    if is_refused == Some(true) { Err(TransactionRefusal::TooMany.into()) } else { Ok(()) }
+    if is_refused == Some(true) { Err(TransactionRejection::TooMany.into()) } else { Ok(()) }
 }
 
 /// Keeps writes out of a read-only log, which would store each as a dead batch.
@@ -206,13 +206,13 @@ fn check_mirror(log: &Log, image: &Image, topic: &Topic, local: &LocalPartition)
     let mut namesakes = image.settings.sections.migrations.values().filter_map(|one| one.topics.get(&topic.name));
     let Some(migrated) = namesakes.find(|migrated| migrated.id == topic.id) else { return Ok(()) };
 
-    let is_recent = |at_ms: i64| log.clock.wall_ms().abs_diff(at_ms) < MIRROR_REFUSAL_INTERVAL_MS;
+    let is_recent = |at_ms: i64| log.clock.wall_ms().abs_diff(at_ms) < MIRROR_REJECTION_INTERVAL_MS;
     let is_refused = match local.raft().partition(|machine| mirror::state(machine.stream())).flatten() {
         Some(state) => state.refused_at_ms.is_some_and(is_recent),
         // A new partition does not follow its topic yet, and one record would keep it from becoming a mirror.
         None => matches!(migrated.side, Side::Source | Side::Returning | Side::Returned),
     };
-    if is_refused { Err(IdRefusal::Unmet(UnmetCondition::Mirrored).into()) } else { Ok(()) }
+    if is_refused { Err(IdRejection::Unmet(UnmetCondition::Mirrored).into()) } else { Ok(()) }
 }
 
 fn records_in(batch: &Bytes) -> u64 {

@@ -77,8 +77,8 @@ pub fn time_for(log: &PartitionMachine, now: TimeOfDay) -> TimeOfDay {
     }
 }
 
-/// Refuses the jobs that would overtake a refused job of their chain, and returns the others.
-pub fn refuse_overtaking(mut jobs: Vec<AppendJob>) -> Vec<AppendJob> {
+/// Rejects the jobs that would overtake a rejected job of their chain, and returns the others.
+pub fn reject_overtaking(mut jobs: Vec<AppendJob>) -> Vec<AppendJob> {
     for job in jobs.extract_if(.., |job| job.chain.is_broken()) {
         let _gone = job.reply.send(Err(Refused::Busy));
     }
@@ -120,7 +120,7 @@ pub fn answer(jobs: Packed, outcome: Result<Proposed, ProposeError>) {
         Err(ProposeError::NotLeader { leader }) => Err(Refused::NotLeader(leader)),
         Err(ProposeError::Lost { leader }) => Err(Refused::Unknown(leader)),
         Err(ProposeError::Busy) => Err(Refused::Busy),
-        Err(ProposeError::Level(refusal)) => Err(Refused::Stopped(refusal.to_string())),
+        Err(ProposeError::Level(rejection)) => Err(Refused::Stopped(rejection.to_string())),
         Err(ProposeError::Closed(why)) => Err(Refused::Stopped(why)),
     };
     let mut next = 0;
@@ -135,7 +135,7 @@ pub fn answer(jobs: Packed, outcome: Result<Proposed, ProposeError>) {
     }
 }
 
-/// One job's outcome from the replies to its batches: the first refusal, else the first offset.
+/// One job's outcome from the replies to its batches: the first rejection, else the first offset.
 fn verdict(replies: &[AppendReply], stamped_ms: Option<i64>) -> Result<Committed, Refused> {
     let mut first = None;
     let mut id = None;
@@ -253,7 +253,7 @@ mod tests {
             let chained = || AppendJob { chain: ChainGuard::new(Some(chain.clone())), ..job(1, 10).0 };
             let waiting = vec![chained(), job(1, 10).0];
             answer(pack(vec![chained()], NOW).remove(0).1, outcome);
-            assert_eq!(refuse_overtaking(waiting).len(), left);
+            assert_eq!(reject_overtaking(waiting).len(), left);
         }
     }
 

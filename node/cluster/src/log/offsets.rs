@@ -84,7 +84,7 @@ impl Log {
         Some(self.leader(group).epoch)
     }
 
-    /// The local replica, if it leads and knows where the log ends. Clients expect a refusal after an election
+    /// The local replica, if it leads and knows where the log ends. Clients expect a rejection after an election
     /// (KIP-207), but not from a partition that they have just created, so the leader of an empty log is waited for.
     async fn led_with_end(&self, partition: PartitionRef, epoch: Option<i32>) -> Result<Arc<LocalPartition>, Error> {
         let deadline = Instant::now() + NEW_LEADER_TIMEOUT;
@@ -104,7 +104,7 @@ impl Log {
         match tokio::time::timeout(DEADLINE, local.raft().linearize()).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(ProposeError::NotLeader { leader } | ProposeError::Lost { leader })) => {
-                Err(self.refusal(partition, Refused::NotLeader(leader)))
+                Err(self.rejection(partition, Refused::NotLeader(leader)))
             }
             Ok(Err(error)) => Err(Error::Unavailable(error.to_string())),
             Err(_elapsed) => Err(Error::Timeout),
@@ -240,7 +240,7 @@ impl Log {
                 other => Err(Error::Unavailable(format!("unexpected reply {other:?}"))),
             },
             Some(Err(ProposeError::NotLeader { leader } | ProposeError::Lost { leader })) => {
-                Err(self.refusal(partition, Refused::NotLeader(leader)))
+                Err(self.rejection(partition, Refused::NotLeader(leader)))
             }
             Some(Err(error)) => Err(Error::Unavailable(error.to_string())),
             None => Err(Error::Unavailable("the partition returned no result for the request".to_owned())),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::{Image, Topic};
-use model::stream::{IdRefusal, UnmetCondition};
+use model::stream::{IdRejection, UnmetCondition};
 use model::{GroupId, PartitionIndex};
 use node_base::message::{BATCH_BYTES_MAX, unmarked};
 use node_base::rpc::requests::{Append, Request};
@@ -106,7 +106,7 @@ impl Log {
             (None, None) => 0,
         };
         let group = writable_group(topic, partition)?;
-        check_stream(&image, topic).map_err(|unmet| Error::Rejected(IdRefusal::Unmet(unmet).into()))?;
+        check_stream(&image, topic).map_err(|unmet| Error::Rejected(IdRejection::Unmet(unmet).into()))?;
 
         let now_ms = self.clock.stamp_ms();
         let headers = record.headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));

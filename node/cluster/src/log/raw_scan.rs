@@ -7,7 +7,7 @@ use bytes::Bytes;
 use model::controller::Topic;
 use model::named::Report;
 use node_base::config::units::SeekTo;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::backups::Frames;
 use node_base::rpc::requests;
 use node_base::rpc::tools::{RawField, RawRecord, RecordFilter, Scan, Scanned};

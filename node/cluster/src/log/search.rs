@@ -10,7 +10,7 @@ use model::record::BatchKind;
 use node_base::PeerCallError;
 use node_base::config::units::{SeekTo, Whence};
 use node_base::message::view;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::requests;
 use node_base::rpc::tools::{LabelledRecord, RawRecord, RecordFilter, RecordView, Scan, Scanned, Uncommitted};
 use tokio::time::Instant;

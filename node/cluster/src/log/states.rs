@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use model::{GroupId, NodeId, ReplicaId};
 use node_base::config::units::{SeekTo, Whence};
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::router::LocalPartition;
 use node_base::rpc::requests::Logs;
 use node_base::rpc::tools::{LogState, ReplicaState};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::GroupId;
 use node_base::PartitionRef;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use parking_lot::Mutex;
 
 use super::Log;

@@ -7,7 +7,7 @@ use model::GroupId;
 use model::controller::Topic;
 use model::record::BatchKind;
 use node_base::message::record;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::requests;
 
 use super::read::{bounds, placed};

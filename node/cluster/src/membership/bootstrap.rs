@@ -1,7 +1,7 @@
 //! How a node becomes a member of a cluster: as one of the expected founders, or by joining later.
 //! Owns the roster, the record of that decision, which is on disk before another node learns of it.
 //! Invariants: a folder takes part in one founding only; a node whose id is registered with another folder starts no
-//! Raft group. Never erases a folder; `Membership` says what the node waits for or why it is refused.
+//! Raft group. Never erases a folder; `Membership` says what the node waits for or why it is rejected.
 mod admission;
 mod answer;
 #[cfg(test)]

@@ -64,7 +64,7 @@ impl Metadata {
     /// Sets feature levels and returns all features.
     ///
     /// # Errors
-    /// A feature or a level is refused, or the controller cannot be reached.
+    /// A feature or a level is rejected, or the controller cannot be reached.
     pub async fn change_features(&self, caller: &Caller, change: FeatureChange) -> Result<Vec<FeatureReport>, NotSet> {
         let update = |(name, level)| FeatureUpdate { name, level, may_lower: true };
         let updates = change.set.into_iter().map(update).collect();
@@ -100,7 +100,7 @@ impl Metadata {
     }
 
     /// Checks that the cluster stores at `level` or above. The image of a new cluster, or of a node that starts,
-    /// reaches the level of the data folder a moment late: a refusal waits for that.
+    /// reaches the level of the data folder a moment late: a rejection waits for that.
     pub async fn require(&self, level: Level) -> Result<(), LevelTooLow> {
         let awaited = self.base.peers.directory().storage().min(level.number());
         let mut images = self.base.image_watch();
@@ -110,12 +110,12 @@ impl Metadata {
         self.base.image().require(level)
     }
 
-    /// For the features of level 3 that have a fallback below it. A newer feature has none: the gate refuses it.
+    /// For the features of level 3 that have a fallback below it. A newer feature has none: the gate rejects it.
     pub async fn has_level3(&self) -> bool {
         self.require(Level::V3).await.is_ok()
     }
 
-    /// The refusal of a command that raises `storage.version` to a level that one of `nodes` may not know.
+    /// The rejection of a command that raises `storage.version` to a level that one of `nodes` may not know.
     pub(super) fn too_early(
         &self,
         command: &Command,
@@ -138,8 +138,8 @@ impl Metadata {
             STORAGE_VERSION.name,
             unready.join(", node ")
         );
-        let refusal = controller::Error { code: Code::InvalidUpdateVersion, message };
-        let outcome = Outcome::Each(update.updates.iter().map(|_| Err(refusal.clone())).collect());
+        let rejection = controller::Error { code: Code::InvalidUpdateVersion, message };
+        let outcome = Outcome::Each(update.updates.iter().map(|_| Err(rejection.clone())).collect());
         Some(Reply { version: image.version, outcome })
     }
 

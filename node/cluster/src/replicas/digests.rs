@@ -11,7 +11,7 @@ use model::controller::internal::CONSUMER_OFFSETS;
 use model::{GroupId, NodeId};
 use node_base::Base;
 use node_base::metrics::DifferenceLabel;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::digests::{NodeDigests, ReplicaDigests};
 use node_base::rpc::requests;
 use parking_lot::Mutex;

@@ -84,7 +84,7 @@ impl ClusterSecurity {
         Decision { allowed, why, command: remedy.and_then(|remedy| remedy.command) }
     }
 
-    /// What closing would refuse, or refuses, on all nodes.
+    /// What closing would reject, or rejects, on all nodes.
     pub async fn missing_rights(&self) -> Gathered<MissingRight> {
         let reports = self.base.call_each(requests::Security {}).await;
         let forgetful = reports.iter().find(|(_, report)| report.has_forgotten_lacks).map(|(node, _)| {
@@ -145,7 +145,7 @@ impl ClusterSecurity {
         kept.into_iter().zip(&judged).zip(remedies(user, &judged)).map(row).collect()
     }
 
-    /// Unless it is forced, closing fails while it would refuse clients. At storage level 5 it also makes the cluster
+    /// Unless it is forced, closing fails while it would reject clients. At storage level 5 it also makes the cluster
     /// strict, even one that is closed. Returns the nodes that lag.
     ///
     /// # Errors
@@ -165,13 +165,13 @@ impl ClusterSecurity {
         let can_be_strict = self.metadata.require(Level::V5).await.is_ok();
 
         if !is_closed {
-            let strangers = self.would_refuse(caller, SecuritySwitch::Login).await?;
+            let strangers = self.would_reject(caller, SecuritySwitch::Login).await?;
             if !is_forced && !strangers.is_empty() && !switches.requires_login() {
                 return Err(NotSecured::WouldRefuse(strangers));
             }
         }
-        let refuses_more = !is_closed || (can_be_strict && !switches.is_strict);
-        if refuses_more && !is_forced {
+        let rejects_more = !is_closed || (can_be_strict && !switches.is_strict);
+        if rejects_more && !is_forced {
             let Gathered { rows, lacks } = self.missing_rights().await;
             let unmeant = rows.iter().filter(|one| !one.denied && (one.served || !is_closed));
             let causes: Vec<String> =

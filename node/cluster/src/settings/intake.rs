@@ -64,7 +64,7 @@ impl ConfigIntake {
         let value = value.trim();
         let stored = match resource.key(name) {
             Some(key) => self.value(key, value).map_err(|error| error.to_string()),
-            None => refusal(resource, name, value).map_or_else(|| Ok(config::HIDDEN.to_owned()), Err),
+            None => rejection(resource, name, value).map_or_else(|| Ok(config::HIDDEN.to_owned()), Err),
         };
         Ok((name.to_owned(), stored.map_err(|message| Error { code: Code::InvalidConfig, message })?))
     }
@@ -90,7 +90,7 @@ impl ConfigIntake {
             return (self.is_lenient && FROM_LEVEL5.contains(&key.name))
                 || (!self.has_level6 && FROM_LEVEL6.contains(&key.name));
         }
-        let may_be_stored = resource.is_broker() && self.has_level3 && refusal(resource, &op.key, "").is_none();
+        let may_be_stored = resource.is_broker() && self.has_level3 && rejection(resource, &op.key, "").is_none();
         !may_be_stored
     }
 
@@ -123,8 +123,8 @@ impl ConfigIntake {
 }
 
 /// Kept as an unknown name, `log.retention.hours=8760` would let records go after a week. A name that resembles a
-/// broker key of level 5 is not refused, since programs of earlier releases may set and delete it.
-fn refusal(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
+/// broker key of level 5 is not rejected, since programs of earlier releases may set and delete it.
+fn rejection(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
     let (meant, advice) = misplaced(resource, name, value)?;
     (meant.checked_from() != Some(Level::V5)).then_some(advice)
 }

@@ -19,7 +19,7 @@ impl ClusterSettings {
         Ok(self.base.image().quotas().clone())
     }
 
-    /// Makes or refuses each change by itself, and records it in the audit log. `dry_run` only checks the caller's
+    /// Makes or rejects each change by itself, and records it in the audit log. `dry_run` only checks the caller's
     /// right and the storage level.
     ///
     /// # Errors
@@ -36,7 +36,7 @@ impl ClusterSettings {
         if dry_run || actions.is_empty() {
             return Ok(match self.metadata.require(command.level()).await {
                 Ok(()) => vec![Ok(()); actions.len()],
-                Err(refusal) => outcome::each(command.refused(&refusal.to_string()))?,
+                Err(rejection) => outcome::each(command.refused(&rejection.to_string()))?,
             });
         }
 

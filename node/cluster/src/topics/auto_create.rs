@@ -23,7 +23,7 @@ const WAITING_MAX: usize = 1024;
 /// The limits on new topics for one connection and for the node.
 const CONNECTION: Limit = Limit { rate: 20, burst: 100 };
 const NODE: Limit = Limit { rate: 100, burst: 500 };
-/// How long a refused name is not tried again.
+/// How long a rejected name is not tried again.
 const REFUSED_FOR: Duration = Duration::from_secs(5);
 /// The delay after the controller could not be reached.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -101,7 +101,7 @@ impl PendingTopics {
 
 impl Topics {
     /// Asks for a topic on a client's first use. Never waits: names are merged and created in bounded entries, the
-    /// client asks again. `meter` belongs to the client's connection. The name must be legal. Refused while this node
+    /// client asks again. `meter` belongs to the client's connection. The name must be legal. Rejected while this node
     /// hosts as many replicas as its memory is meant for.
     pub fn auto_create(&self, caller: &Caller, topic: &str, meter: &Meter) -> AutoCreation {
         if !self.base.config.auto_create.enabled
@@ -149,7 +149,7 @@ impl Topics {
         let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: true });
         let refused = match self.metadata.control(Permit::node(command)).await.map(|reply| reply.outcome) {
             Ok(Outcome::Created(results)) => {
-                // Missing nodes are no refusal: the client would drop its records while a founder is still starting.
+                // Missing nodes are no rejection: the client would drop its records while a founder is still starting.
                 let lasts = |error: &Error| error.code != Code::InvalidReplicationFactor;
                 let failed = names.into_iter().zip(results).filter(|(_, result)| result.as_ref().is_err_and(lasts));
                 failed.map(|(name, _)| name).collect()

@@ -1,4 +1,4 @@
-//! Users and their rules, what those refuse, and why. Only shows: rules are changed with the commands that it names.
+//! Users and their rules, what those reject, and why. Only shows: rules are changed with the commands that it names.
 use maud::{Markup, html};
 use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Role, Security, User};
 use node_cluster::access::UserIdentities;
@@ -25,7 +25,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     let missing = request.handles.cluster.security().missing_rights().await;
     let security = request.handles.image().security().clone();
     let switches = request.handles.access.switches();
-    let (tone, mode, refusals) = match switches.authorization {
+    let (tone, mode, rejections) = match switches.authorization {
         Authorization::Open => {
             ("warn", "Authorization is disabled (mode: open). Permissions are not enforced.", "Unauthenticated clients")
         }
@@ -49,7 +49,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     let body = html! {
         p class={ "notice " (tone) } { (mode) " " code { "flotilla acl mode" } " changes the mode." }
         (incomplete(missing.lacks.as_deref()))
-        (card(refusals, refused(request, missing.rows)))
+        (card(rejections, refused(request, missing.rows)))
         (question(request))
         (card("Users", users(request, &security)))
         (card("ACLs (topics and groups)", acls(request, &security)))

@@ -12,7 +12,7 @@ use std::time::Duration;
 use model::controller::security::Resource;
 use model::controller::topology::{DEFAULT_VHOST, LogOperation, is_topic_name};
 use model::level::Level;
-use model::stream::{Claimed, ConsumerView, Count, Id, NamedCursorView, Pending, Rules, RulesError, StreamRefusal};
+use model::stream::{Claimed, ConsumerView, Count, Id, NamedCursorView, Pending, Rules, RulesError, StreamRejection};
 use node_base::rpc::streams::{Call, CursorCall, Outcome};
 use node_cluster::access::{AlterConfigs, Caller, Delete, Describe, Permit, Read, Write};
 use tokio::sync::Semaphore;
@@ -39,7 +39,7 @@ impl ConsumerGateway {
         Self { streams, release_permits: Arc::new(Semaphore::new(handover::RELEASES_MAX)) }
     }
 
-    /// Creates the cursor. Fails with `StreamRefusal::Exists` if the name is in use.
+    /// Creates the cursor. Fails with `StreamRejection::Exists` if the name is in use.
     pub async fn open(&self, cursor: &Permit<Read, NamedCursor>, from: CursorStart) -> Result<(), StreamError> {
         let open = Call::Open { name: cursor.name.clone(), token: rand::random(), from };
         self.streams.change(&cursor.stream, open).await.map(drop)
@@ -49,11 +49,11 @@ impl ConsumerGateway {
     /// so a name that belongs to a cursor with leases is checked as in `check_group`.
     pub async fn open_group(&self, cursor: &Permit<Read, NamedCursor>, from: CursorStart) -> Result<(), StreamError> {
         let opened = self.open(cursor, from).await;
-        if opened != Err(StreamError::Refused(StreamRefusal::Exists)) {
+        if opened != Err(StreamError::Refused(StreamRejection::Exists)) {
             return opened;
         }
         match self.group_view(cursor).await {
-            Ok(_) | Err(StreamError::Refused(StreamRefusal::NoCursor)) => opened,
+            Ok(_) | Err(StreamError::Refused(StreamRejection::NoCursor)) => opened,
             Err(error) => Err(error),
         }
     }
@@ -93,7 +93,7 @@ impl ConsumerGateway {
     ) -> Result<(), StreamError> {
         match self.streams.change(&cursor.stream, cursor.call(CursorCall::Close { generation })).await {
             // An earlier attempt whose response was lost may have deleted the cursor.
-            Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(()),
+            Err(StreamError::Refused(StreamRejection::NoCursor)) => Ok(()),
             closed => closed.map(drop),
         }
     }
@@ -302,7 +302,7 @@ impl ConsumerGateway {
 
     async fn view_of(&self, cursor: &NamedCursor) -> Result<NamedCursorView, StreamError> {
         let mut views = self.views(&cursor.stream, cursor.call(CursorCall::Describe)).await?;
-        views.pop().ok_or(StreamRefusal::NoCursor.into())
+        views.pop().ok_or(StreamRejection::NoCursor.into())
     }
 
     async fn views(&self, stream: &StreamHandle, call: Call) -> Result<Vec<NamedCursorView>, StreamError> {

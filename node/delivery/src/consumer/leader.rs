@@ -23,7 +23,7 @@ use model::limits::NAMED_CURSORS_MAX;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
-use model::stream::{Change, Command, Cursor, CursorRef, Replacement, Reply, Rules, StreamRefusal};
+use model::stream::{Change, Command, Cursor, CursorRef, Replacement, Reply, Rules, StreamRejection};
 use node_base::rpc::streams::{CursorCall, Outcome};
 use parking_lot::Mutex;
 
@@ -159,7 +159,7 @@ impl ConsumerLeader {
         let find = |machine: &PartitionMachine| machine.stream().cursor(name).map(|(which, _)| which);
         match self.log.machine(find)? {
             Some(which) => Ok(which),
-            None => self.log.confirmed(find).await?.ok_or(StreamRefusal::NoCursor.into()),
+            None => self.log.confirmed(find).await?.ok_or(StreamRejection::NoCursor.into()),
         }
     }
 
@@ -174,11 +174,11 @@ impl ConsumerLeader {
         // another cursor that takes the name in the meantime.
         if call.is_for_group() && self.log.with_cursor(which, |cursor, _| cursor.leases().is_some())? {
             self.log.confirm().await?;
-            return Err(StreamRefusal::Exists.into());
+            return Err(StreamRejection::Exists.into());
         }
         if is_closed_to_share_groups(call) && self.log.with_cursor(which, |cursor, _| cursor.share().is_some())? {
             self.log.confirm().await?;
-            return Err(StreamRefusal::NoCursor.into());
+            return Err(StreamRejection::NoCursor.into());
         }
         Ok(which)
     }
@@ -217,8 +217,8 @@ impl ConsumerLeader {
 
     /// Records whether a take was rejected because its cursor or log is full. Relies on the state machine's `reply`,
     /// because only the state machine knows everything that counts against the limit.
-    fn note_fullness(&self, which: CursorRef, reply: &std::result::Result<Reply, StreamRefusal>) {
-        if !matches!(reply, Err(StreamRefusal::CursorFull | StreamRefusal::LogFull)) {
+    fn note_fullness(&self, which: CursorRef, reply: &std::result::Result<Reply, StreamRejection>) {
+        if !matches!(reply, Err(StreamRejection::CursorFull | StreamRejection::LogFull)) {
             self.full.lock().remove(&which);
             return;
         }

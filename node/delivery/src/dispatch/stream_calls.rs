@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use futures::future::join;
 use model::named::{Named, Report};
-use model::stream::{Command, DeadlineCommand, DeletePolicy, Ephemeral, Rules, StreamRefusal, UnmetCondition};
+use model::stream::{Command, DeadlineCommand, DeletePolicy, Ephemeral, Rules, StreamRejection, UnmetCondition};
 use node_base::rpc::streams::{Call, CallError, CursorCall, CursorStart, Outcome};
 
 use crate::ReadRange;
@@ -91,7 +91,7 @@ fn spares_unread(call: &Call) -> bool {
 /// Rejects the call if the log has expired. Also rejects reads during a restore.
 async fn check_serves(log: &ServedLog, call: &Call) -> Result<()> {
     if log.has_expired() {
-        return Err(StreamRefusal::Id(UnmetCondition::Expired.into()).into());
+        return Err(StreamRejection::Id(UnmetCondition::Expired.into()).into());
     }
     // A log that is being restored still contains removed records, and lacks some of the others.
     let reads = matches!(
@@ -105,7 +105,7 @@ async fn check_serves(log: &ServedLog, call: &Call) -> Result<()> {
     );
     if reads && log.machine(|machine| machine.stream().is_loading())? {
         log.confirm().await?;
-        return Err(StreamRefusal::Id(UnmetCondition::Sealed.into()).into());
+        return Err(StreamRejection::Id(UnmetCondition::Sealed.into()).into());
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use bytes::Bytes;
 use model::command::Payload;
 use model::cursor::{MessageMeta, Once};
-use model::mirror::{MirrorRefusal, Placement};
+use model::mirror::{MirrorRejection, Placement};
 use model::partition::NO_TIMESTAMP;
 use model::record::BatchFacts;
 use model::stream::{Condition, StreamLimits, WantedId};
@@ -64,7 +64,7 @@ impl Packer {
             return Err(invalid(offset, "a copied batch must not belong to a producer or a transaction"));
         }
         if offset < self.end {
-            return Err(MirrorRefusal::Misplaced { offset }.into());
+            return Err(MirrorRejection::Misplaced { offset }.into());
         }
 
         if self.batches.len() == ENTRY_BATCHES || (self.bytes > 0 && self.bytes + facts.len > ENTRY_BYTES) {
@@ -83,7 +83,7 @@ impl Packer {
     /// Returns the entries, after which the log ends at `to`.
     pub(super) fn finish(mut self, to: i64) -> Result<Vec<Payload>, MirrorError> {
         if to < self.end {
-            return Err(MirrorRefusal::Misplaced { offset: to }.into());
+            return Err(MirrorRejection::Misplaced { offset: to }.into());
         }
         if to > self.end {
             // A timestamp could be later than those of the next records, and would mislead a search by time.

@@ -178,7 +178,7 @@ impl QueueHandle {
 
 impl Command {
     /// Rejects the command with `NotHere`, so that its sender retries. A command with another response type is dropped.
-    pub fn refuse(self) {
+    pub fn reject(self) {
         match self {
             Command::SyncConsumers { responder, .. }
             | Command::Settle { responder, .. }

@@ -1,7 +1,7 @@
 //! The leader's record of the publish requests that each gateway has in flight (ADR 061).
 //!
 //! Invariant: a request that names a predecessor is accepted only if all messages of that predecessor were submitted to
-//! the partition, and the partition has refused none so far.
+//! the partition, and the partition has rejected none so far.
 use std::collections::BTreeMap;
 
 use model::NodeId;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::level::Level;
 use model::named::Report;
-use model::stream::{ConsumerView, Reader, ReaderRef, StreamRefusal};
+use model::stream::{ConsumerView, Reader, ReaderRef, StreamRejection};
 use node_base::rpc::streams::{CallError, CursorCall, Outcome, PullError, ReaderCall};
 use node_base::rpc::subjects::Interest;
 use parking_lot::{Mutex, MutexGuard};
@@ -75,7 +75,7 @@ impl ReaderLeader {
             return Err(CallError::Retry);
         }
         Ok(Some(match call {
-            _ if call.is_for_group() => return self.log.confirm().await.and(Err(StreamRefusal::Exists.into())),
+            _ if call.is_for_group() => return self.log.confirm().await.and(Err(StreamRejection::Exists.into())),
             CursorCall::Describe => {
                 self.log.confirm().await?;
                 // A client waits for as many messages as the description reports, so messages beyond the stream's
@@ -98,7 +98,7 @@ impl ReaderLeader {
             | CursorCall::Pause { generation, .. }
                 if *generation != which.generation =>
             {
-                return self.log.confirm().await.and(Err(StreamRefusal::NoCursor.into()));
+                return self.log.confirm().await.and(Err(StreamRejection::NoCursor.into()));
             }
             CursorCall::Close { .. } => self.close_readers(&[which]).await.map(|()| Outcome::Changed(1))?,
             CursorCall::Seek(_)
@@ -131,7 +131,7 @@ impl ReaderLeader {
             | CursorCall::ClaimIdle { .. }
             | CursorCall::Replace { .. }
             | CursorCall::AddConsumer(_)
-            | CursorCall::RemoveConsumer(_) => return Err(StreamRefusal::Exists.into()),
+            | CursorCall::RemoveConsumer(_) => return Err(StreamRejection::Exists.into()),
         }))
     }
 

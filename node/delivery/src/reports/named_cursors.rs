@@ -12,7 +12,7 @@ use model::level::Level;
 use model::partition::PartitionMachine;
 use model::stream::{Account, Cursor, Leases, MessageCounts, NamedCursorView, Position, ReaderRef, Usage};
 use model::{GroupId, TopicId};
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::router::LocalPartition;
 use node_base::rpc::cursors::{CursorDeliveries, CursorFigures, CursorTotals, LedLog, LogCursor, LogLosses, Selection};
 use node_base::rpc::requests::NamedCursors;

@@ -6,7 +6,7 @@ use model::GroupId;
 use model::partition::PartitionMachine;
 use model::stream::{Cursor, Id};
 use node_base::message::view;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::cursors::{CursorMessage, CursorMessageState};
 use node_base::rpc::streams::CallError;
 

@@ -8,7 +8,7 @@ use model::controller::topology::Queue;
 use node_base::PeerCallError;
 use node_base::message::unpacker::Unpacker;
 use node_base::message::view;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::channels::ConsumerKey;
 use node_base::rpc::clients::ConnectionReport;
 use node_base::rpc::requests::Cursor;

@@ -122,7 +122,7 @@ impl ShareGroupGateway {
 /// Converts a leader's error: a rejection keeps its reason, and every other error becomes `Unavailable`.
 fn unserved(error: CallError) -> StreamError {
     match error {
-        CallError::Refused(refusal) => refusal.into(),
+        CallError::Refused(rejection) => rejection.into(),
         other => StreamError::unavailable(other),
     }
 }

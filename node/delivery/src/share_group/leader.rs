@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, ready};
-use model::cursor::ackset::AckSetRefusal;
+use model::cursor::ackset::AckSetRejection;
 use model::limits::NAMED_CURSORS_MAX;
 use model::partition::PartitionMachine;
-use model::stream::{Acknowledge, Acknowledgement, Change, Command, CursorRef, Id, StreamRefusal, Unsent};
+use model::stream::{Acknowledge, Acknowledgement, Change, Command, CursorRef, Id, StreamRejection, Unsent};
 use node_base::rpc::streams::CallError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -83,8 +83,8 @@ impl ShareGroupLeader {
         }
         let found = self.log.machine(|machine| match machine.stream().cursor(name) {
             Some((which, cursor)) if cursor.share().is_some() => Ok(which),
-            None if machine.stream().reader(name).is_none() => Err(StreamRefusal::NoCursor),
-            _ => Err(StreamRefusal::Exists),
+            None if machine.stream().reader(name).is_none() => Err(StreamRejection::NoCursor),
+            _ => Err(StreamRejection::Exists),
         })?;
         Ok(found?)
     }
@@ -106,7 +106,7 @@ impl ShareGroupLeader {
             return Ok(());
         }
         if ranges.len() > ACKNOWLEDGED_MAX {
-            return Err(StreamRefusal::Invalid(AckSetRefusal::TooMany).into());
+            return Err(StreamRejection::Invalid(AckSetRejection::TooMany).into());
         }
         if !self.log.proposals.has_room_for(ranges.len()) {
             return Err(CallError::Retry);

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::controller::topology::{KindRefusal, LogOperation};
+use model::controller::topology::{KindRejection, LogOperation};
 use model::level::{Level, LevelTooLow};
-use model::stream::{Condition, Id, Position, RulesError, StreamRefusal, StreamView, Usage, WantedId};
+use model::stream::{Condition, Id, Position, RulesError, StreamRejection, StreamView, Usage, WantedId};
 use model::{NodeId, subject};
 use node_base::DiskQuotaReached;
 use node_base::message::nats::is_deletion;
@@ -50,9 +50,9 @@ pub enum StreamError {
     Deleted,
     /// The request was rejected and has changed nothing.
     #[error(transparent)]
-    Refused(#[from] StreamRefusal),
+    Refused(#[from] StreamRejection),
     #[error(transparent)]
-    Kind(#[from] KindRefusal),
+    Kind(#[from] KindRejection),
     #[error(transparent)]
     Level(#[from] LevelTooLow),
     #[error(transparent)]
@@ -198,8 +198,8 @@ impl StreamGateway {
                 Ok(Some(position)) => Ok(position),
                 Ok(None) => Err(StreamError::unavailable("the record is stored, but its id is not known")),
                 Err(PublishError::NotFound) => Err(StreamError::Deleted),
-                Err(PublishError::Id(refusal)) => {
-                    Err(Box::pin(gateway.error_for(&stream, StreamRefusal::Id(refusal))).await)
+                Err(PublishError::Id(rejection)) => {
+                    Err(Box::pin(gateway.error_for(&stream, StreamRejection::Id(rejection))).await)
                 }
                 Err(error @ PublishError::Rejected) => Err(StreamError::Limit(error.to_string())),
                 Err(PublishError::DiskQuota(reached)) => Err(StreamError::from(reached)),
@@ -457,7 +457,7 @@ impl StreamGateway {
     ) -> Result<(Outcome, Vec<Bytes>), StreamError> {
         self.context().image.borrow().require(Level::V4)?;
         if matches!(&request, Request::Stream(call) if call.has_long_name()) {
-            return Err(StreamRefusal::LongName.into());
+            return Err(StreamRejection::LongName.into());
         }
 
         let until = Instant::now() + LEADER_TIMEOUT;
@@ -504,12 +504,12 @@ impl StreamGateway {
         match error {
             // The leader rejects a Redis group command on a cursor with leases with `Exists`. The check of the log's
             // kind gives the client a more helpful error.
-            CallError::Refused(refusal @ StreamRefusal::Exists)
+            CallError::Refused(rejection @ StreamRejection::Exists)
                 if matches!(request, Request::Stream(Call::Cursor(..))) =>
             {
-                self.check_kind(stream, LogOperation::RedisUseConsumer).err().unwrap_or(refusal.into())
+                self.check_kind(stream, LogOperation::RedisUseConsumer).err().unwrap_or(rejection.into())
             }
-            CallError::Refused(refusal) => self.error_for(stream, refusal).await,
+            CallError::Refused(rejection) => self.error_for(stream, rejection).await,
             CallError::NotPulled(why) => why.into(),
             CallError::CursorsMax(_) => StreamError::Limit(error.to_string()),
             CallError::Retry => StreamError::unavailable(error),

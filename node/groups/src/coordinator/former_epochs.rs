@@ -1,6 +1,6 @@
 //! Commits that carry a member's former epoch (KIP-1251). Apply takes only the current epoch, so the coordinator puts
 //! that into a commit if the member has held each of its partitions ever since the commit's epoch.
-//! A new coordinator knows this from the replicated state for each member's previous epoch, and refuses older ones.
+//! A new coordinator knows this from the replicated state for each member's previous epoch, and rejects older ones.
 use std::collections::BTreeMap;
 
 use model::assign::TopicPartition;

@@ -1,5 +1,5 @@
 //! Rewrites an expression of RE2, which Kafka's coordinator compiles, for the `regex` crate.
-//! RE2 has `\Q..\E`, and reads some punctuation literally that the crate refuses.
+//! RE2 has `\Q..\E`, and reads some punctuation literally that the crate rejects.
 use std::str::Chars;
 
 pub(super) fn translate(pattern: &str) -> String {

@@ -145,7 +145,7 @@ impl Coordinator {
             _ => return false,
         };
         let Some(connection) = request.connection else { return false };
-        // Apply refuses another producer, whose requests must not make the current one repeat its own.
+        // Apply rejects another producer, whose requests must not make the current one repeat its own.
         if self.read_transaction(&request.id, |known| known.producer) != Some(producer) {
             return false;
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all};
 use model::coordinator::transaction::{Participants, TransactionCode};
-use model::machine::{AppendError, TransactionRefusal};
+use model::machine::{AppendError, TransactionRejection};
 use model::record::BatchFacts;
 use model::transaction::{Begin, End, Outcome, ProducerEpoch, digest};
 use node_base::router::AppendBudget;
@@ -122,14 +122,14 @@ impl Groups {
         let appending = self.0.log.try_append(AppendRequest { begin: Some(begin), ..request })?;
         Ok(Box::pin(appending.map(|appended| match appended {
             // `begin` was out of date. The coordinator judges the client's next try.
-            Err(Error::Rejected(AppendError::Transaction(TransactionRefusal::NotOpen))) => {
+            Err(Error::Rejected(AppendError::Transaction(TransactionRejection::NotOpen))) => {
                 Err(TransactionError::Unverified)
             }
             other => other.map_err(TransactionError::Log),
         })))
     }
 
-    /// Appends or refuses the batches that wait. None overtakes a batch that its client has to send again.
+    /// Appends or rejects the batches that wait. None overtakes a batch that its client has to send again.
     fn release_batches(&self, partition: PartitionRef, writer: Writer, mut verdict: Result<Begin, TransactionError>) {
         // The lock is held to the end, or a new batch could reach the log before these.
         let mut lists = self.0.unverified.lists.lock();
@@ -141,11 +141,11 @@ impl Groups {
             }
             let appending = verdict.clone().and_then(|begin| self.append_in_transaction(request, begin));
             match &appending {
-                // The later batches may have come after the coordinator's refusal, and belong to a new transaction.
+                // The later batches may have come after the coordinator's rejection, and belong to a new transaction.
                 Err(TransactionError::Refused(TransactionCode::InvalidTxnState)) => {
                     verdict = Err(TransactionError::Unverified);
                 }
-                // A final refusal leaves no gap: the client gives up the transaction.
+                // A final rejection leaves no gap: the client gives up the transaction.
                 Err(TransactionError::Refused(code)) if *code != TransactionCode::ConcurrentTransactions => {}
                 Err(error) => verdict = Err(error.clone()),
                 Ok(_) => {}

@@ -1,6 +1,6 @@
 //! Verification (KIP-890): a participant takes a transaction's first write only on the coordinator's word.
-//! A refusal ends the client's transaction, so it needs a confirmed leader. A consent needs none: it names the
-//! transaction's number, which a participant refuses once the marker has come. The coordinator can also announce a
+//! A rejection ends the client's transaction, so it needs a confirmed leader. A consent needs none: it names the
+//! transaction's number, which a participant rejects once the marker has come. The coordinator can also announce a
 //! consent before it is asked (`consents`).
 use model::coordinator::CoordinatorMachine;
 use model::coordinator::transaction::TransactionChange;

@@ -8,7 +8,7 @@ use node_base::PartitionRef;
 use node_queues::shares::{PartitionRequest, PartitionResponse};
 use wire::kafka::ErrorCode;
 
-use super::shares::partition_refusal;
+use super::shares::partition_rejection;
 use crate::Call;
 use crate::errors::KafkaError;
 
@@ -96,10 +96,10 @@ impl Acknowledgements {
     }
 
     /// Why a partition's acknowledgements have not taken effect.
-    pub(super) fn refusal(&self, call: &Call, response: &PartitionResponse) -> Option<KafkaError> {
+    pub(super) fn rejection(&self, call: &Call, response: &PartitionResponse) -> Option<KafkaError> {
         match self.named.get(&response.partition)? {
             Err(words) => Some(KafkaError::new(ErrorCode::InvalidRequest, *words)),
-            Ok(_) => Some(partition_refusal(call, response.partition, response.acknowledged.as_ref().err()?)),
+            Ok(_) => Some(partition_rejection(call, response.partition, response.acknowledged.as_ref().err()?)),
         }
     }
 }

@@ -1,5 +1,5 @@
 //! AddPartitionsToTxn (24): adds partitions to a transaction, before the producer writes to them.
-//! Invariant: if one partition is refused, none is added.
+//! Invariant: if one partition is rejected, none is added.
 use node_base::PartitionRef;
 use node_cluster::access::{Permit, Write};
 use wire::kafka::messages::add_partitions_to_txn::{
@@ -41,7 +41,7 @@ pub(crate) async fn answer(call: Call, request: AddPartitionsToTxnRequest) -> Ad
     AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() }
 }
 
-/// A stream that takes no transactions is added too. Produce refuses it in words, and the client can then abort.
+/// A stream that takes no transactions is added too. Produce rejects it in words, and the client can then abort.
 fn find(call: &Call, name: &Str, index: i32) -> Found {
     let image = call.handles().image();
     let topic = topic(call, Write, &image, name, Uuid::ZERO)?;
@@ -51,7 +51,7 @@ fn find(call: &Call, name: &Str, index: i32) -> Found {
     partition(&topic, index)
 }
 
-/// `of_others` is the code of each partition that has no refusal of its own.
+/// `of_others` is the code of each partition that has no rejection of its own.
 fn results(asked: &AddPartitionsToTxnTopic, found: Vec<Found>, of_others: ErrorCode) -> AddPartitionsToTxnTopicResult {
     let result = |(index, found): (&i32, Found)| AddPartitionsToTxnPartitionResult {
         partition_index: *index,

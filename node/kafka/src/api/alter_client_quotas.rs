@@ -8,14 +8,14 @@ use wire::kafka::Str;
 use wire::kafka::messages::alter_client_quotas::{request, response};
 use wire::kafka::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
-use super::control::{each_by, refusal, refuse_twice};
+use super::control::{each_by, reject_twice, rejection};
 use super::quotas::{CLIENT_ID, IP, USER, invalid, unknown_type};
 use crate::Call;
 use crate::errors::{KafkaError, Verb, forbidden_code};
 
 pub(crate) async fn answer(call: Call, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let keyed = request.entries.iter().map(|asked| (parts(asked), asked)).collect();
-    let items = refuse_twice(keyed, |_| "duplicate quota entity in the request".to_owned());
+    let items = reject_twice(keyed, |_| "duplicate quota entity in the request".to_owned());
     let changes = items.into_iter().map(|item| change(item?.1)).collect();
     let results = each_by(changes, |changes| alter(&call, changes, request.validate_only)).await;
 
@@ -39,9 +39,9 @@ async fn alter(
     validate_only: bool,
 ) -> Result<Vec<Result<(), KafkaError>>, KafkaError> {
     match call.handles().cluster.settings().change_quotas(&call.caller, changes, validate_only).await {
-        Ok(results) => Ok(results.into_iter().map(|result| result.map_err(refusal)).collect()),
-        Err(NotSet::Refused(error)) => Err(refusal(error)),
-        Err(NotSet::Controller(error)) => Err(Verb::Control.refusal(&error)),
+        Ok(results) => Ok(results.into_iter().map(|result| result.map_err(rejection)).collect()),
+        Err(NotSet::Refused(error)) => Err(rejection(error)),
+        Err(NotSet::Controller(error)) => Err(Verb::Control.rejection(&error)),
         Err(NotSet::Forbidden(forbidden)) => Err(forbidden_code(&forbidden).into()),
     }
 }
@@ -77,5 +77,5 @@ fn change(asked: &request::EntryData) -> Result<QuotaChange, KafkaError> {
             _ => values.push((name, (!op.remove).then_some(op.value))),
         }
     }
-    QuotaChange::new(entity, values).map_err(refusal)
+    QuotaChange::new(entity, values).map_err(rejection)
 }

@@ -18,10 +18,10 @@ pub(crate) async fn answer(call: Call, request: AlterConfigsRequest) -> AlterCon
     let intake = call.handles().cluster.settings().config_intake().await;
     let change = |resource, configs| change(intake, resource, configs);
     let responses =
-        alter(&call, asked, change, command).await.into_iter().map(|(resource_type, resource_name, refusal)| {
+        alter(&call, asked, change, command).await.into_iter().map(|(resource_type, resource_name, rejection)| {
             AlterConfigsResourceResponse {
-                error_code: KafkaError::code_of(refusal.as_ref()),
-                error_message: refusal.as_ref().and_then(KafkaError::text),
+                error_code: KafkaError::code_of(rejection.as_ref()),
+                error_message: rejection.as_ref().and_then(KafkaError::text),
                 resource_type,
                 resource_name,
                 ..Default::default()
@@ -50,7 +50,7 @@ fn entry(
 ) -> Result<(String, String), KafkaError> {
     let key = config.name.as_str();
     match config.value {
-        Some(value) => intake.entry(resource, key, value.as_str()).map_err(control::refusal),
+        Some(value) => intake.entry(resource, key, value.as_str()).map_err(control::rejection),
         None => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("Null value not supported for : {key}"))),
     }
 }

@@ -13,7 +13,7 @@ use wire::kafka::messages::alter_partition_reassignments::{
 };
 use wire::kafka::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 
-use super::control::{self, clamp_timeout, refuse_twice};
+use super::control::{self, clamp_timeout, reject_twice};
 use crate::Call;
 use crate::errors::KafkaError;
 
@@ -29,21 +29,21 @@ pub(crate) async fn answer(
     });
     let keyed: Vec<_> = keyed.collect();
     let indexes: Vec<i32> = keyed.iter().map(|((_, index), _)| *index).collect();
-    let items = refuse_twice(keyed, |(topic, index)| format!("Duplicate partition {index} of topic '{topic}'."));
+    let items = reject_twice(keyed, |(topic, index)| format!("Duplicate partition {index} of topic '{topic}'."));
     let items = items.into_iter().map(|item| item.and_then(|((topic, _), partition)| change(topic, partition)));
     let items: Vec<_> = items.collect();
-    let items = if may_change_count { refuse_without_space(&call, items).await } else { items };
+    let items = if may_change_count { reject_without_space(&call, items).await } else { items };
     let command = |changes| {
         let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count });
         Command::Place { terms: Terms::default(), what }
     };
     let results = control::each(&call, clamp_timeout(request.timeout_ms), items, command, outcome::each).await;
     let mut partitions = indexes.into_iter().zip(results).map(|(partition_index, result)| {
-        let refusal = result.err();
+        let rejection = result.err();
         ReassignablePartitionResponse {
             partition_index,
-            error_code: KafkaError::code_of(refusal.as_ref()),
-            error_message: refusal.as_ref().and_then(KafkaError::text),
+            error_code: KafkaError::code_of(rejection.as_ref()),
+            error_message: rejection.as_ref().and_then(KafkaError::text),
             ..Default::default()
         }
     });
@@ -58,8 +58,8 @@ pub(crate) async fn answer(
     }
 }
 
-/// Refuses all changes if the replicas that they add do not fit.
-async fn refuse_without_space(
+/// Rejects all changes if the replicas that they add do not fit.
+async fn reject_without_space(
     call: &Call,
     items: Vec<Result<ReplicaChange, KafkaError>>,
 ) -> Vec<Result<ReplicaChange, KafkaError>> {
@@ -70,8 +70,8 @@ async fn refuse_without_space(
 
     let changes: Vec<ReplicaChange> = items.iter().flatten().cloned().collect();
     let Err(why) = Box::pin(check_added_replicas(&call.handles().cluster, &changes)).await else { return items };
-    let refusal = KafkaError::new(ErrorCode::InvalidReplicaAssignment, why.to_string());
-    items.into_iter().map(|item| item.and(Err(refusal.clone()))).collect()
+    let rejection = KafkaError::new(ErrorCode::InvalidReplicaAssignment, why.to_string());
+    items.into_iter().map(|item| item.and(Err(rejection.clone()))).collect()
 }
 
 /// A null list of replicas cancels the reassignment.

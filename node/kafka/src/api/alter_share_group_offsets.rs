@@ -9,7 +9,7 @@ use wire::kafka::messages::alter_share_group_offsets::{
 };
 use wire::kafka::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 
-use super::shares::{partition_by_id, refusal_of, topic_id};
+use super::shares::{partition_by_id, rejection_of, topic_id};
 use super::uuid;
 use crate::Call;
 use crate::errors::KafkaError;
@@ -17,9 +17,9 @@ use crate::errors::KafkaError;
 pub(crate) async fn answer(call: Call, request: AlterShareGroupOffsetsRequest) -> AlterShareGroupOffsetsResponse {
     match alter(&call, &request).await {
         Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
-        Err(refusal) => AlterShareGroupOffsetsResponse {
-            error_code: refusal.code.code(),
-            error_message: refusal.text(),
+        Err(rejection) => AlterShareGroupOffsetsResponse {
+            error_code: rejection.code.code(),
+            error_message: rejection.text(),
             ..Default::default()
         },
     }
@@ -48,11 +48,11 @@ async fn alter(call: &Call, request: &AlterShareGroupOffsetsRequest) -> Result<V
     let mut topics = Vec::new();
     for (topic, id) in request.topics.iter().zip(ids) {
         let partition = |asked: &AskedPartition| {
-            let refusal = refusal_of(id.map(|id| results.get(&partition_by_id(id, asked.partition_index))));
+            let rejection = rejection_of(id.map(|id| results.get(&partition_by_id(id, asked.partition_index))));
             Partition {
                 partition_index: asked.partition_index,
-                error_code: KafkaError::code_of(refusal.as_ref()),
-                error_message: refusal.as_ref().and_then(KafkaError::text),
+                error_code: KafkaError::code_of(rejection.as_ref()),
+                error_message: rejection.as_ref().and_then(KafkaError::text),
                 ..Default::default()
             }
         };

@@ -24,7 +24,7 @@ pub(crate) async fn answer(call: Call, request: AlterUserScramCredentialsRequest
     let result = |(name, outcome): (&str, Result<(), KafkaError>)| AlterUserScramCredentialsResult {
         user: Str::from(name.to_owned()),
         error_code: KafkaError::code_of(outcome.as_ref().err()),
-        error_message: outcome.err().and_then(|refusal| refusal.text()),
+        error_message: outcome.err().and_then(|rejection| rejection.text()),
         ..Default::default()
     };
     let results = names.into_iter().zip(control::secure_each(&call, changes).await).map(result).collect();
@@ -38,7 +38,7 @@ fn deletion(name: &Str, mechanism: i8) -> Result<SecurityChange, KafkaError> {
 fn upsertion(asked: &ScramCredentialUpsertion) -> Result<SecurityChange, KafkaError> {
     let algorithm = algorithm(asked.mechanism)?;
     let keys = passwords::scram_keys(algorithm, asked.iterations.cast_unsigned(), &asked.salt, &asked.salted_password);
-    let keys = Some(keys.map_err(control::refusal)?);
+    let keys = Some(keys.map_err(control::rejection)?);
     Ok(SecurityChange::SetKeys { name: asked.name.as_str().to_owned(), algorithm, keys })
 }
 

@@ -1,5 +1,5 @@
 //! ApiVersions (18): the API versions that this node supports, and the cluster's finalized features.
-//! Invariant: every response lists the whole API table, even the refusal of an unsupported version (KIP-511).
+//! Invariant: every response lists the whole API table, even the rejection of an unsupported version (KIP-511).
 use bytes::Bytes;
 use model::controller::FEATURES;
 use wire::kafka::messages::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};

@@ -7,7 +7,7 @@ use node_cluster::access::Guarded;
 use node_cluster::outcome;
 use wire::kafka::{ErrorCode, Str};
 
-use super::control::{self, DEFAULT_TIMEOUT, refuse_twice};
+use super::control::{self, DEFAULT_TIMEOUT, reject_twice};
 use crate::Call;
 use crate::errors::KafkaError;
 
@@ -24,7 +24,7 @@ pub(super) const GROUP: i8 = 32;
 
 /// The resource of a request.
 pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, KafkaError> {
-    let refuse = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
+    let reject = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     match kind {
         TOPIC => Ok(ConfigResource::Topic(name.to_owned())),
         BROKER if name.is_empty() => Ok(ConfigResource::Cluster),
@@ -35,8 +35,8 @@ pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, KafkaErro
                 Err(KafkaError::new(ErrorCode::InvalidRequest, words))
             }
         },
-        BROKER_LOGGER => refuse("Use IncrementalAlterConfigs to change log levels."),
-        GROUP | CLIENT_METRICS if name.is_empty() => refuse("The name of a group or a subscription must not be empty."),
+        BROKER_LOGGER => reject("Use IncrementalAlterConfigs to change log levels."),
+        GROUP | CLIENT_METRICS if name.is_empty() => reject("The name of a group or a subscription must not be empty."),
         GROUP => Ok(ConfigResource::Group(name.to_owned())),
         CLIENT_METRICS => Ok(ConfigResource::ClientMetrics(name.to_owned())),
         _ => Err(KafkaError::new(ErrorCode::InvalidRequest, format!("Unsupported resource type: {kind}"))),
@@ -47,7 +47,7 @@ pub(super) fn resource(kind: i8, name: &str) -> Result<ConfigResource, KafkaErro
 pub(super) type Asked<A> = ((i8, String), A);
 
 /// Changes several resources with one command; `change` builds each resource's part of it. Returns the type, name and
-/// refusal, if any, of each resource in request order.
+/// rejection, if any, of each resource in request order.
 pub(super) async fn alter<A, T: Guarded>(
     call: &Call,
     asked: Vec<Asked<A>>,
@@ -55,7 +55,7 @@ pub(super) async fn alter<A, T: Guarded>(
     command: impl FnOnce(Vec<T>) -> Command,
 ) -> Vec<(i8, Str, Option<KafkaError>)> {
     let names: Vec<(i8, Str)> = asked.iter().map(|((kind, name), _)| (*kind, name.clone().into())).collect();
-    let items = refuse_twice(asked, |(kind, name)| format!("Duplicate resource '{name}' of type {kind} in request."));
+    let items = reject_twice(asked, |(kind, name)| format!("Duplicate resource '{name}' of type {kind} in request."));
     let items = items.into_iter().map(|item| {
         let ((kind, name), asked) = item?;
         change(resource(kind, &name)?, asked)

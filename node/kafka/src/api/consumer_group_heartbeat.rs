@@ -28,13 +28,13 @@ pub(crate) async fn answer(call: Call, request: ConsumerGroupHeartbeatRequest) -
         Ok(beating) => {
             call.handles().groups.consumer_heartbeat(beating).await.map_err(|denied| refused(&group, &denied))
         }
-        Err(refusal) => Err(refusal),
+        Err(rejection) => Err(rejection),
     };
     match beaten {
         Ok((member, beaten)) => respond(&call, group.as_str(), member, beaten).await,
-        Err(refusal) => ConsumerGroupHeartbeatResponse {
-            error_code: refusal.code.code(),
-            error_message: refusal.text(),
+        Err(rejection) => ConsumerGroupHeartbeatResponse {
+            error_code: rejection.code.code(),
+            error_message: rejection.text(),
             ..Default::default()
         },
     }
@@ -50,7 +50,7 @@ fn refused(group: &Str, denied: &CoordinatorError) -> KafkaError {
 
 /// Kafka's rules for which fields a heartbeat must and must not set.
 fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), KafkaError> {
-    let refuse = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
+    let reject = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     let is_empty = |text: &Option<Str>| text.as_ref().is_some_and(|text| text.as_str().is_empty());
     let epoch = request.member_epoch;
     let id_is_ours = call.version < OWN_IDS_FROM && epoch == JOINS;
@@ -60,27 +60,27 @@ fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Kaf
             "The consumer group protocol is disabled because group.version is 0. \
              Use group.protocol=classic, or run `flotilla cluster features set group.version=1`.",
         )),
-        () if request.group_id.is_empty() => refuse("GroupId can't be empty."),
-        () if is_empty(&request.instance_id) => refuse("InstanceId can't be empty."),
-        () if is_empty(&request.rack_id) => refuse("RackId can't be empty."),
-        () if request.member_id.is_empty() && !id_is_ours => refuse("MemberId can't be empty."),
-        () if epoch < LEAVES_FOR_NOW => refuse("MemberEpoch is invalid."),
-        () if epoch == LEAVES_FOR_NOW && request.instance_id.is_none() => refuse("InstanceId can't be null."),
+        () if request.group_id.is_empty() => reject("GroupId can't be empty."),
+        () if is_empty(&request.instance_id) => reject("InstanceId can't be empty."),
+        () if is_empty(&request.rack_id) => reject("RackId can't be empty."),
+        () if request.member_id.is_empty() && !id_is_ours => reject("MemberId can't be empty."),
+        () if epoch < LEAVES_FOR_NOW => reject("MemberEpoch is invalid."),
+        () if epoch == LEAVES_FOR_NOW && request.instance_id.is_none() => reject("InstanceId can't be null."),
         () if epoch == JOINS => check_join(request),
         () => Ok(()),
     }
 }
 
 fn check_join(request: &ConsumerGroupHeartbeatRequest) -> Result<(), KafkaError> {
-    let refuse = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
+    let reject = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     let pattern = request.subscribed_topic_regex.as_ref().is_some_and(|pattern| !pattern.is_empty());
     match () {
-        () if request.rebalance_timeout_ms < 0 => refuse("RebalanceTimeoutMs must be provided in first request."),
+        () if request.rebalance_timeout_ms < 0 => reject("RebalanceTimeoutMs must be provided in first request."),
         () if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) => {
-            refuse("TopicPartitions must be empty when (re-)joining.")
+            reject("TopicPartitions must be empty when (re-)joining.")
         }
         () if request.subscribed_topic_names.is_none() && !pattern => {
-            refuse("Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.")
+            reject("Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.")
         }
         () => Ok(()),
     }

@@ -31,7 +31,7 @@ pub(super) fn clamp_timeout(timeout_ms: i32) -> Duration {
     }
 }
 
-/// Proposes the items that are neither refused nor forbidden.
+/// Proposes the items that are neither rejected nor forbidden.
 /// `command` builds the command; `results` splits its outcome by item.
 pub(super) async fn each<T: Guarded, R>(
     call: &Call,
@@ -52,14 +52,14 @@ pub(super) async fn secure_each(
 ) -> Vec<Result<(), KafkaError>> {
     let secure = |changes| async move {
         let secured = call.handles().cluster.security().secure(&call.caller, changes).await.map_err(not_secured)?;
-        Ok(secured.results.into_iter().map(|result| result.map_err(refusal)).collect())
+        Ok(secured.results.into_iter().map(|result| result.map_err(rejection)).collect())
     };
     each_by(changes, secure).await
 }
 
 pub(super) fn not_secured(why: NotSecured) -> KafkaError {
     match why {
-        NotSecured::Refused(error) => refusal(error),
+        NotSecured::Refused(error) => rejection(error),
         NotSecured::Access(why) if why != access::AccessError::Unsure => {
             KafkaError::new(ErrorCode::ClusterAuthorizationFailed, why.to_string())
         }
@@ -67,7 +67,7 @@ pub(super) fn not_secured(why: NotSecured) -> KafkaError {
     }
 }
 
-/// Hands the items that are not refused to `propose`, and returns the results of all.
+/// Hands the items that are not rejected to `propose`, and returns the results of all.
 pub(super) async fn each_by<T, R, F>(
     items: Vec<Result<T, KafkaError>>,
     propose: impl FnOnce(Vec<T>) -> F,
@@ -75,10 +75,10 @@ pub(super) async fn each_by<T, R, F>(
 where
     F: Future<Output = Result<Vec<Result<R, KafkaError>>, KafkaError>>,
 {
-    let mut refusals = Vec::with_capacity(items.len());
+    let mut rejections = Vec::with_capacity(items.len());
     let mut proposed = Vec::new();
     for item in items {
-        refusals.push(item.map(|item| proposed.push(item)).err());
+        rejections.push(item.map(|item| proposed.push(item)).err());
     }
     let count = proposed.len();
     let answers = match count {
@@ -88,14 +88,14 @@ where
     let answers = match answers {
         Ok(answers) if answers.len() == count => answers,
         Ok(_) => (0..count).map(|_| Err(mismatch())).collect(),
-        Err(refusal) => (0..count).map(|_| Err(refusal.clone())).collect(),
+        Err(rejection) => (0..count).map(|_| Err(rejection.clone())).collect(),
     };
     let mut answers = answers.into_iter();
-    let answer = |refusal| match refusal {
-        Some(refusal) => Err(refusal),
+    let answer = |rejection| match rejection {
+        Some(rejection) => Err(rejection),
         None => answers.next().unwrap_or_else(|| Err(mismatch())),
     };
-    refusals.into_iter().map(answer).collect()
+    rejections.into_iter().map(answer).collect()
 }
 
 async fn propose<R>(
@@ -108,7 +108,7 @@ async fn propose<R>(
     call.note_change(command.rights(Operation::All, &call.handles().image()).iter().map(|right| &right.resource));
     let reply =
         match timeout(request_timeout, call.handles().cluster.metadata().control_for(&call.caller, command)).await {
-            Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
+            Ok(reply) => reply.map_err(|error| Verb::Control.rejection(&error))?,
             Err(_elapsed) => {
                 let why = match call.throttle_time_ms(Rate::Mutate) {
                     0 => "timed out waiting for a response from the controller",
@@ -120,7 +120,7 @@ async fn propose<R>(
     // The client may ask another node next, and some clients cache metadata for minutes.
     call.handles().cluster.metadata().spread(reply.version).await;
     let results = results(reply.outcome).map_err(|_| mismatch())?;
-    Ok(results.into_iter().map(|result| result.map_err(refusal)).collect())
+    Ok(results.into_iter().map(|result| result.map_err(rejection)).collect())
 }
 
 /// Waits, as Kafka does, until Metadata here names a leader for every partition of the created or grown topics. A topic
@@ -150,8 +150,8 @@ fn is_led(call: &Call, name: &str) -> bool {
     view.image.topic(name).is_none_or(|topic| view.is_led(topic))
 }
 
-/// The controller's refusal in Kafka's code.
-pub(super) fn refusal(error: controller::Error) -> KafkaError {
+/// The controller's rejection in Kafka's code.
+pub(super) fn rejection(error: controller::Error) -> KafkaError {
     let code = ErrorCode::from_i16(error.code.kafka()).unwrap_or(ErrorCode::UnknownServerError);
     KafkaError::new(code, error.message)
 }
@@ -160,8 +160,8 @@ fn mismatch() -> KafkaError {
     KafkaError::new(ErrorCode::UnknownServerError, "the controller's response does not match the request")
 }
 
-/// Refuses every item whose key is there more than once (Kafka: INVALID_REQUEST), keeping all in place.
-pub(super) fn refuse_twice<K: Ord, T>(
+/// Rejects every item whose key is there more than once (Kafka: INVALID_REQUEST), keeping all in place.
+pub(super) fn reject_twice<K: Ord, T>(
     items: Vec<(K, T)>,
     message: impl Fn(&K) -> String,
 ) -> Vec<Result<(K, T), KafkaError>> {
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn every_copy_of_a_duplicate_key_is_refused_and_unique_keys_pass() {
         let items = vec![("a", 1), ("b", 2), ("a", 3), ("c", 4)];
-        let judged = refuse_twice(items, |key| format!("Duplicate '{key}'"));
+        let judged = reject_twice(items, |key| format!("Duplicate '{key}'"));
         assert_eq!(judged[1], Ok(("b", 2)));
         assert_eq!(judged[3], Ok(("c", 4)));
         for place in [0, 2] {

@@ -1,4 +1,4 @@
-//! CreateAcls (30): each ACL is added or refused by itself (KIP-140).
+//! CreateAcls (30): each ACL is added or rejected by itself (KIP-140).
 use model::controller::security::SecurityChange;
 use wire::kafka::messages::create_acls::{AclCreation, AclCreationResult};
 use wire::kafka::messages::{CreateAclsRequest, CreateAclsResponse};
@@ -14,7 +14,7 @@ pub(crate) async fn answer(call: Call, request: CreateAclsRequest) -> CreateAcls
 
     let result = |outcome: Result<(), KafkaError>| AclCreationResult {
         error_code: KafkaError::code_of(outcome.as_ref().err()),
-        error_message: outcome.err().and_then(|refusal| refusal.text()),
+        error_message: outcome.err().and_then(|rejection| rejection.text()),
         ..Default::default()
     };
     let results = control::secure_each(&call, changes).await.into_iter().map(result).collect();

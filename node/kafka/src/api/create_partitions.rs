@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use wire::kafka::messages::create_partitions::{CreatePartitionsTopic, CreatePartitionsTopicResult};
 use wire::kafka::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-use super::control::{self, await_leaders, clamp_timeout, refuse_twice};
+use super::control::{self, await_leaders, clamp_timeout, reject_twice};
 use crate::Call;
 use crate::errors::KafkaError;
 
@@ -16,7 +16,7 @@ pub(crate) async fn answer(call: Call, request: CreatePartitionsRequest) -> Crea
     let deadline = Instant::now() + timeout;
     let names: Vec<_> = request.topics.iter().map(|asked| asked.name.clone()).collect();
     let keyed = request.topics.into_iter().map(|asked| (asked.name.as_str().to_owned(), asked)).collect();
-    let items = refuse_twice(keyed, |name| format!("Duplicate topic '{name}' in request."));
+    let items = reject_twice(keyed, |name| format!("Duplicate topic '{name}' in request."));
     let items = items.into_iter().map(|item| more(item?.1)).collect();
     let command = |topics| Command::CreatePartitions(CreatePartitions { topics, validate_only });
     let mut results = control::each(&call, timeout, items, command, outcome::each).await;
@@ -24,11 +24,11 @@ pub(crate) async fn answer(call: Call, request: CreatePartitionsRequest) -> Crea
         await_leaders(&call, deadline, &mut results, |place, ()| names[place].as_str().to_owned()).await;
     }
     let results = names.into_iter().zip(results).map(|(name, result)| {
-        let refusal = result.err();
+        let rejection = result.err();
         CreatePartitionsTopicResult {
             name,
-            error_code: KafkaError::code_of(refusal.as_ref()),
-            error_message: refusal.as_ref().and_then(KafkaError::text),
+            error_code: KafkaError::code_of(rejection.as_ref()),
+            error_message: rejection.as_ref().and_then(KafkaError::text),
             ..Default::default()
         }
     });

@@ -31,8 +31,9 @@ pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTo
     let count =
         |asked: &CreatableTopic| usize::try_from(asked.num_partitions).unwrap_or(1).max(asked.assignments.len());
     let too_many = request.topics.iter().map(count).sum::<usize>() > PARTITIONS_MAX;
-    let refusal = || KafkaError::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.");
-    let new = |asked| if too_many { Err(refusal()) } else { new_topic(asked).and_then(|new| as_stored(intake, new)) };
+    let rejection =
+        || KafkaError::new(ErrorCode::PolicyViolation, "Excessively large number of partitions per request.");
+    let new = |asked| if too_many { Err(rejection()) } else { new_topic(asked).and_then(|new| as_stored(intake, new)) };
     let items: Vec<_> = request.topics.iter().map(new).collect();
     let stored = items.iter().map(|item| item.as_ref().map(|new| new.configs.clone()).unwrap_or_default());
     let names: Vec<(Str, Configs)> = request.topics.iter().map(|asked| asked.name.clone()).zip(stored).collect();
@@ -44,10 +45,10 @@ pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTo
     let image = call.handles().image();
     let topics = names.into_iter().zip(results).map(|((name, configs), result)| match result {
         Ok(created) => success(&call, &image, created, configs, validate_only),
-        Err(refusal) => CreatableTopicResult {
+        Err(rejection) => CreatableTopicResult {
             name,
-            error_code: refusal.code.code(),
-            error_message: refusal.text(),
+            error_code: rejection.code.code(),
+            error_message: rejection.text(),
             ..Default::default()
         },
     });
@@ -55,7 +56,7 @@ pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTo
     CreateTopicsResponse { topics: topics.collect(), throttle_time_ms, ..Default::default() }
 }
 
-/// The requested configs. `new_topic` refuses a config without a value.
+/// The requested configs. `new_topic` rejects a config without a value.
 fn configs(asked: &CreatableTopic) -> Configs {
     let value = |value: &Option<Str>| value.as_ref().map(|value| value.as_str().to_owned()).unwrap_or_default();
     asked.configs.iter().map(|config| (config.name.as_str().to_owned(), value(&config.value))).collect()
@@ -78,7 +79,7 @@ fn new_topic(asked: &CreatableTopic) -> Result<NewTopic, KafkaError> {
 
 fn as_stored(intake: ConfigIntake, new: NewTopic) -> Result<NewTopic, KafkaError> {
     let topic = ConfigResource::Topic(new.name.clone());
-    let entries = new.configs.iter().map(|(key, value)| intake.entry(&topic, key, value).map_err(control::refusal));
+    let entries = new.configs.iter().map(|(key, value)| intake.entry(&topic, key, value).map_err(control::rejection));
     let configs = entries.collect::<Result<_, _>>()?;
     Ok(NewTopic { configs, ..new })
 }

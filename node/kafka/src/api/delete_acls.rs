@@ -19,7 +19,7 @@ pub(crate) async fn answer(call: Call, request: DeleteAclsRequest) -> DeleteAcls
     let mut found: Vec<Found> = Vec::new();
     for filter in request.filters.into_iter().map(fields) {
         let left =
-            left.as_mut().map_err(|refusal| refusal.clone()).and_then(|left| filter.check_filter().map(|()| left));
+            left.as_mut().map_err(|rejection| rejection.clone()).and_then(|left| filter.check_filter().map(|()| left));
         found.push(left.map(|left| left.extract_if(.., |acl| filter.finds(acl)).collect()));
         tokio::task::coop::consume_budget().await;
     }
@@ -56,11 +56,11 @@ fn fields(filter: DeleteAclsFilter) -> Fields {
 
 /// An ACL that another request has just removed is gone all the same.
 fn matching(acl: &Acl, outcome: Result<(), KafkaError>) -> DeleteAclsMatchingAcl {
-    let refusal = outcome.err().filter(|refusal| refusal.code != ErrorCode::ResourceNotFound);
+    let rejection = outcome.err().filter(|rejection| rejection.code != ErrorCode::ResourceNotFound);
     let fields = Fields::of(acl);
     DeleteAclsMatchingAcl {
-        error_code: KafkaError::code_of(refusal.as_ref()),
-        error_message: refusal.as_ref().and_then(KafkaError::text),
+        error_code: KafkaError::code_of(rejection.as_ref()),
+        error_message: rejection.as_ref().and_then(KafkaError::text),
         resource_type: fields.kind,
         resource_name: fields.name.unwrap_or_default(),
         pattern_type: fields.pattern,

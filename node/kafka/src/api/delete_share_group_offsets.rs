@@ -5,7 +5,7 @@ use node_cluster::access::Read;
 use wire::kafka::messages::delete_share_group_offsets::DeleteShareGroupOffsetsResponseTopic as Topic;
 use wire::kafka::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 
-use super::shares::{refusal_of, topic_id};
+use super::shares::{rejection_of, topic_id};
 use super::uuid;
 use crate::Call;
 use crate::errors::KafkaError;
@@ -13,9 +13,9 @@ use crate::errors::KafkaError;
 pub(crate) async fn answer(call: Call, request: DeleteShareGroupOffsetsRequest) -> DeleteShareGroupOffsetsResponse {
     match delete(&call, &request).await {
         Ok(responses) => DeleteShareGroupOffsetsResponse { responses, ..Default::default() },
-        Err(refusal) => DeleteShareGroupOffsetsResponse {
-            error_code: refusal.code.code(),
-            error_message: refusal.text(),
+        Err(rejection) => DeleteShareGroupOffsetsResponse {
+            error_code: rejection.code.code(),
+            error_message: rejection.text(),
             ..Default::default()
         },
     }
@@ -30,12 +30,12 @@ async fn delete(call: &Call, request: &DeleteShareGroupOffsetsRequest) -> Result
 
     let mut topics = Vec::new();
     for (topic, id) in request.topics.iter().zip(ids) {
-        let refusal = refusal_of(id.map(|id| results.get(&id)));
+        let rejection = rejection_of(id.map(|id| results.get(&id)));
         topics.push(Topic {
             topic_name: topic.topic_name.clone(),
             topic_id: id.map(uuid).unwrap_or_default(),
-            error_code: KafkaError::code_of(refusal.as_ref()),
-            error_message: refusal.as_ref().and_then(KafkaError::text),
+            error_code: KafkaError::code_of(rejection.as_ref()),
+            error_message: rejection.as_ref().and_then(KafkaError::text),
             ..Default::default()
         });
     }

@@ -8,7 +8,7 @@ use wire::kafka::messages::delete_topics::{DeletableTopicResult, DeleteTopicStat
 use wire::kafka::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::control::{self, clamp_timeout, refuse_twice};
+use super::control::{self, clamp_timeout, reject_twice};
 use super::{topic, uuid};
 use crate::Call;
 use crate::errors::KafkaError;
@@ -29,7 +29,7 @@ pub(crate) async fn answer(call: Call, request: DeleteTopicsRequest) -> DeleteTo
         Some(name) => format!("Duplicate topic name '{name}'."),
         None => format!("Duplicate topic id {}.", TopicId(*id)),
     };
-    let items = refuse_twice(keys.collect(), words);
+    let items = reject_twice(keys.collect(), words);
     let items = items.into_iter().map(|item| known(&call, reference(&item?.1)?)).collect();
     let command = |topics| Command::DeleteTopics(DeleteTopics { topics });
     let results = control::each(&call, clamp_timeout(request.timeout_ms), items, command, outcome::deleted);
@@ -37,11 +37,11 @@ pub(crate) async fn answer(call: Call, request: DeleteTopicsRequest) -> DeleteTo
         Ok(deleted) => {
             DeletableTopicResult { name: Some(deleted.name.into()), topic_id: uuid(deleted.id), ..Default::default() }
         }
-        Err(refusal) => DeletableTopicResult {
+        Err(rejection) => DeletableTopicResult {
             name: asked.name,
             topic_id: asked.topic_id,
-            error_code: refusal.code.code(),
-            error_message: refusal.text(),
+            error_code: rejection.code.code(),
+            error_message: rejection.text(),
             ..Default::default()
         },
     });
@@ -54,11 +54,11 @@ fn by_name(name: Str) -> DeleteTopicState {
 }
 
 fn reference(asked: &DeleteTopicState) -> Result<TopicRef, KafkaError> {
-    let refuse = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
+    let reject = |words: &str| Err(KafkaError::new(ErrorCode::InvalidRequest, words));
     match &asked.name {
-        Some(_) if asked.topic_id != Uuid::ZERO => refuse("You may not specify both topic name and topic id."),
+        Some(_) if asked.topic_id != Uuid::ZERO => reject("You may not specify both topic name and topic id."),
         Some(name) => Ok(TopicRef::Name(name.as_str().to_owned())),
-        None if asked.topic_id == Uuid::ZERO => refuse("Neither topic name nor id were specified."),
+        None if asked.topic_id == Uuid::ZERO => reject("Neither topic name nor id were specified."),
         None => Ok(TopicRef::Id(TopicId(asked.topic_id.to_bytes()))),
     }
 }

@@ -22,9 +22,9 @@ pub(crate) async fn answer(call: Call, request: DescribeAclsRequest) -> Describe
     };
     match find(&call, &filter) {
         Ok(resources) => DescribeAclsResponse { resources, error_message: None, ..Default::default() },
-        Err(refusal) => DescribeAclsResponse {
-            error_code: refusal.code.code(),
-            error_message: refusal.text(),
+        Err(rejection) => DescribeAclsResponse {
+            error_code: rejection.code.code(),
+            error_message: rejection.text(),
             ..Default::default()
         },
     }

@@ -15,10 +15,10 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 pub(crate) async fn answer(call: Call, request: DescribeClusterRequest) -> DescribeClusterResponse {
-    if let Some(refusal) = refusal(request.endpoint_type) {
+    if let Some(rejection) = rejection(request.endpoint_type) {
         return DescribeClusterResponse {
-            error_code: refusal.code.code(),
-            error_message: refusal.text(),
+            error_code: rejection.code.code(),
+            error_message: rejection.text(),
             ..Default::default()
         };
     }
@@ -47,7 +47,7 @@ pub(crate) async fn answer(call: Call, request: DescribeClusterRequest) -> Descr
     }
 }
 
-fn refusal(endpoint_type: i8) -> Option<KafkaError> {
+fn rejection(endpoint_type: i8) -> Option<KafkaError> {
     match endpoint_type {
         BROKERS => None,
         CONTROLLERS => {

@@ -132,9 +132,9 @@ fn result(
             };
             result.configs = if keys.is_empty() { entries } else { entries.into_iter().filter_map(wanted).collect() };
         }
-        Err(refusal) => {
-            result.error_code = refusal.code.code();
-            result.error_message = refusal.text();
+        Err(rejection) => {
+            result.error_code = rejection.code.code();
+            result.error_message = rejection.text();
         }
     }
     result

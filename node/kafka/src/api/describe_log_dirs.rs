@@ -14,7 +14,7 @@ use wire::kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 use crate::Call;
 
-/// The response as a whole has an error from this version on; before, a refusal lists no folder.
+/// The response as a whole has an error from this version on; before, a rejection lists no folder.
 const ERROR_FROM: i16 = 3;
 
 pub(crate) async fn answer(call: Call, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {

@@ -17,11 +17,11 @@ pub(crate) async fn answer(call: Call, request: DescribeProducersRequest) -> Des
 fn describe_topic(call: &Call, asked: &TopicRequest) -> TopicResponse {
     let partition = |index: &i32| {
         let producers = producers(call, &asked.name, *index);
-        let refusal = producers.as_ref().err();
+        let rejection = producers.as_ref().err();
         PartitionResponse {
             partition_index: *index,
-            error_code: KafkaError::code_of(refusal),
-            error_message: refusal.and_then(KafkaError::text),
+            error_code: KafkaError::code_of(rejection),
+            error_message: rejection.and_then(KafkaError::text),
             active_producers: producers.unwrap_or_default(),
             ..Default::default()
         }
@@ -32,7 +32,7 @@ fn describe_topic(call: &Call, asked: &TopicRequest) -> TopicResponse {
 
 fn producers(call: &Call, topic: &Str, index: i32) -> Result<Vec<ProducerState>, KafkaError> {
     let partition = partition_of(call, Read, topic, index)?;
-    let producers = call.handles().log.producers(*partition).map_err(|error| Verb::Read.refusal(&error))?;
+    let producers = call.handles().log.producers(*partition).map_err(|error| Verb::Read.rejection(&error))?;
     let state = |producer: model::producer::Producer| ProducerState {
         producer_id: producer.id,
         producer_epoch: producer.epoch.into(),

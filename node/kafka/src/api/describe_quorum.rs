@@ -39,7 +39,7 @@ pub(crate) async fn answer(call: Call, request: DescribeQuorumRequest) -> Descri
 fn describe_topic(call: &Call, asked: &AskedTopic, quorum: &Result<Quorum, PeerCallError>) -> TopicData {
     let partition = |index: i32| {
         let is_known = asked.topic_name.as_str() == METADATA && index == 0;
-        let refuse = |code: ErrorCode, message: Option<&str>| PartitionData {
+        let reject = |code: ErrorCode, message: Option<&str>| PartitionData {
             partition_index: index,
             error_code: code.code(),
             error_message: message.map(|message| Str::from(message.to_owned())),
@@ -49,9 +49,9 @@ fn describe_topic(call: &Call, asked: &AskedTopic, quorum: &Result<Quorum, PeerC
             ..Default::default()
         };
         match quorum {
-            _ if !is_known => refuse(ErrorCode::UnknownTopicOrPartition, None),
+            _ if !is_known => reject(ErrorCode::UnknownTopicOrPartition, None),
             Ok(quorum) => describe(call, index, quorum),
-            Err(error) => refuse(ErrorCode::LeaderNotAvailable, Some(&error.to_string())),
+            Err(error) => reject(ErrorCode::LeaderNotAvailable, Some(&error.to_string())),
         }
     };
     let partitions = asked.partitions.iter().map(|asked| partition(asked.partition_index)).collect();

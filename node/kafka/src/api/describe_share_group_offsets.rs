@@ -35,8 +35,8 @@ async fn describe(call: &Call, asked: AskedGroup) -> Group {
     };
     match topics.map_err(KafkaError::from) {
         Ok(topics) => Group { group_id, topics, ..Default::default() },
-        Err(refusal) => {
-            Group { group_id, error_code: refusal.code.code(), error_message: refusal.text(), ..Default::default() }
+        Err(rejection) => {
+            Group { group_id, error_code: rejection.code.code(), error_message: rejection.text(), ..Default::default() }
         }
     }
 }
@@ -89,8 +89,8 @@ fn partition(partition_index: i32, described: &Described) -> Partition {
         Ok(Some(offset)) => {
             Partition { start_offset: offset.start, lag: i64::try_from(offset.lag).unwrap_or(i64::MAX), ..unknown }
         }
-        Err(refusal) if refusal.code != ErrorCode::UnknownTopicOrPartition => {
-            Partition { error_code: refusal.code.code(), error_message: refusal.text(), ..unknown }
+        Err(rejection) if rejection.code != ErrorCode::UnknownTopicOrPartition => {
+            Partition { error_code: rejection.code.code(), error_message: rejection.text(), ..unknown }
         }
         _ => unknown,
     }

@@ -41,7 +41,7 @@ fn result(security: &Security, name: &str, is_asked_once: bool) -> DescribeUserS
         Some(CredentialInfo { mechanism: scram_mechanism(algorithm), iterations, ..Default::default() })
     };
     let infos: Vec<_> = Algorithm::ALL.into_iter().filter(|_| is_asked_once).filter_map(info).collect();
-    let refusal = match (is_asked_once, infos.is_empty()) {
+    let rejection = match (is_asked_once, infos.is_empty()) {
         (false, _) => {
             Some(KafkaError::new(ErrorCode::DuplicateResource, format!("Duplicate user '{name}' in request.")))
         }
@@ -52,8 +52,8 @@ fn result(security: &Security, name: &str, is_asked_once: bool) -> DescribeUserS
     };
     DescribeUserScramCredentialsResult {
         user: Str::from(name.to_owned()),
-        error_code: KafkaError::code_of(refusal.as_ref()),
-        error_message: refusal.as_ref().and_then(KafkaError::text),
+        error_code: KafkaError::code_of(rejection.as_ref()),
+        error_message: rejection.as_ref().and_then(KafkaError::text),
         credential_infos: infos,
         ..Default::default()
     }

@@ -62,10 +62,11 @@ pub(crate) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLea
     let elected: Vec<_> = futures::stream::iter(elections).buffered(AT_ONCE).collect().await;
     let mut replica_election_results: Vec<ReplicaElectionResult> = Vec::new();
     let unneeded =
-        |refusal: &Option<KafkaError>| refusal.as_ref().is_some_and(|r| r.code == ErrorCode::ElectionNotNeeded);
-    for (topic, partition_id, refusal) in elected.into_iter().filter(|(_, _, refusal)| !all || !unneeded(refusal)) {
-        let error_code = KafkaError::code_of(refusal.as_ref());
-        let error_message = refusal.as_ref().and_then(KafkaError::text);
+        |rejection: &Option<KafkaError>| rejection.as_ref().is_some_and(|r| r.code == ErrorCode::ElectionNotNeeded);
+    for (topic, partition_id, rejection) in elected.into_iter().filter(|(_, _, rejection)| !all || !unneeded(rejection))
+    {
+        let error_code = KafkaError::code_of(rejection.as_ref());
+        let error_message = rejection.as_ref().and_then(KafkaError::text);
         let result = PartitionResult { partition_id, error_code, error_message, ..Default::default() };
         match replica_election_results.last_mut().filter(|last| last.topic == topic) {
             Some(last) => last.partition_result.push(result),
@@ -105,7 +106,7 @@ async fn elect(
             .transfer_waiting(partition, None, news_deadline)
             .await
             .map(drop)
-            .map_err(|unmoved| refusal(&unmoved)),
+            .map_err(|unmoved| rejection(&unmoved)),
         UNCLEAN if call.handles().log.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
         UNCLEAN => {
             let words = "Unclean leader election is not supported. Electing a leader requires a quorum of replicas.";
@@ -115,7 +116,7 @@ async fn elect(
     }
 }
 
-fn refusal(unmoved: &TransferError) -> KafkaError {
+fn rejection(unmoved: &TransferError) -> KafkaError {
     let code = match unmoved {
         TransferError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         TransferError::NotNeeded(_) => ErrorCode::ElectionNotNeeded,

@@ -43,12 +43,12 @@ async fn find(call: &Call, key: Str, key_type: i8) -> Coordinator {
     };
     match found.and_then(|found| address(call, found)) {
         Ok((node_id, host, port)) => Coordinator { key, node_id, host, port, ..Default::default() },
-        Err(refusal) => Coordinator {
+        Err(rejection) => Coordinator {
             key,
             node_id: NONE,
             port: NONE,
-            error_code: refusal.code.code(),
-            error_message: refusal.text(),
+            error_code: rejection.code.code(),
+            error_message: rejection.text(),
             ..Default::default()
         },
     }
@@ -62,7 +62,7 @@ async fn of_group(call: &Call, group: &str) -> Result<NodeId, KafkaError> {
 
 async fn of_transaction(call: &Call, id: &str) -> Result<NodeId, KafkaError> {
     let id = call.authorize(Describe, TransactionalId(id))?;
-    call.handles().groups.transaction_coordinator(id).await.map_err(|error| transactions::refusal(call, &error))
+    call.handles().groups.transaction_coordinator(id).await.map_err(|error| transactions::rejection(call, &error))
 }
 
 fn address(call: &Call, found: NodeId) -> Result<(i32, Str, i32), KafkaError> {

@@ -14,7 +14,7 @@ use wire::kafka::{ErrorCode, Str};
 use crate::Call;
 use crate::view::NO_OPERATIONS;
 
-/// The code for a refusal.
+/// The code for a rejection.
 pub(super) fn code(denied: &CoordinatorError) -> ErrorCode {
     match denied {
         CoordinatorError::NotCoordinator => ErrorCode::NotCoordinator,
@@ -25,12 +25,12 @@ pub(super) fn code(denied: &CoordinatorError) -> ErrorCode {
         CoordinatorError::LongGroupId => ErrorCode::InvalidGroupId,
         CoordinatorError::LongMemberId => ErrorCode::InvalidRequest,
         CoordinatorError::Level(_) => ErrorCode::UnsupportedVersion,
-        CoordinatorError::Refused(code) => refusal(*code),
+        CoordinatorError::Refused(code) => rejection(*code),
         CoordinatorError::Transaction(code) => ErrorCode::from_i16(code.kafka()).unwrap_or(ErrorCode::InvalidTxnState),
     }
 }
 
-/// The code for a refusal to list what this node coordinates.
+/// The code for a rejection to list what this node coordinates.
 pub(super) fn listing_code(denied: &CoordinatorError) -> ErrorCode {
     match denied {
         // This node has just lost the leadership of a shard. This code makes the client retry.
@@ -39,12 +39,12 @@ pub(super) fn listing_code(denied: &CoordinatorError) -> ErrorCode {
     }
 }
 
-/// The code for a group's own refusal.
-pub(super) fn refusal(code: Code) -> ErrorCode {
+/// The code for a group's own rejection.
+pub(super) fn rejection(code: Code) -> ErrorCode {
     ErrorCode::from_i16(code.kafka()).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// The member that sends a request. An empty group id is refused.
+/// The member that sends a request. An empty group id is rejected.
 pub(super) fn who(group: &Str, member: &Str, instance: Option<&Str>, generation: i32) -> Result<Who, ErrorCode> {
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);

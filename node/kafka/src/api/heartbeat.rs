@@ -16,7 +16,7 @@ pub(crate) async fn answer(call: Call, request: HeartbeatRequest) -> HeartbeatRe
             .groups
             .group_heartbeat(who)
             .await
-            .map_or_else(|denied| refusal(&denied), |()| ErrorCode::None),
+            .map_or_else(|denied| rejection(&denied), |()| ErrorCode::None),
         Err(code) => code,
     };
     HeartbeatResponse { error_code: beaten.code(), ..Default::default() }
@@ -24,7 +24,7 @@ pub(crate) async fn answer(call: Call, request: HeartbeatRequest) -> HeartbeatRe
 
 /// As in Kafka, a coordinator that still loads the group takes the member for alive: clients (aiokafka, sarama) end
 /// their session over any other answer.
-fn refusal(denied: &CoordinatorError) -> ErrorCode {
+fn rejection(denied: &CoordinatorError) -> ErrorCode {
     match code(denied) {
         ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,
         code => code,
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn a_heartbeat_gets_no_error_while_the_coordinator_loads() {
-        assert_eq!(refusal(&CoordinatorError::Loading), ErrorCode::None);
-        assert_eq!(refusal(&CoordinatorError::NotCoordinator), ErrorCode::NotCoordinator);
+        assert_eq!(rejection(&CoordinatorError::Loading), ErrorCode::None);
+        assert_eq!(rejection(&CoordinatorError::NotCoordinator), ErrorCode::NotCoordinator);
     }
 }

@@ -26,9 +26,9 @@ pub(crate) async fn answer(call: Call, request: IncrementalAlterConfigsRequest) 
         let altered = ops(&logger.configs).and_then(|ops| loggers::alter(&call, node.as_str(), &ops, validate_only));
         results.insert(place, (BROKER_LOGGER, node, altered.err()));
     }
-    let responses = results.into_iter().map(|(resource_type, resource_name, refusal)| AlterConfigsResourceResponse {
-        error_code: KafkaError::code_of(refusal.as_ref()),
-        error_message: refusal.as_ref().and_then(KafkaError::text),
+    let responses = results.into_iter().map(|(resource_type, resource_name, rejection)| AlterConfigsResourceResponse {
+        error_code: KafkaError::code_of(rejection.as_ref()),
+        error_message: rejection.as_ref().and_then(KafkaError::text),
         resource_type,
         resource_name,
         ..Default::default()
@@ -47,7 +47,7 @@ fn change(
 ) -> Result<IncrementalChange, KafkaError> {
     let mut ops = ops(asked)?;
     ops.retain(|op| !intake.deletes_nothing(&resource, op));
-    let stored = ops.into_iter().map(|op| intake.op(&resource, op).map_err(control::refusal));
+    let stored = ops.into_iter().map(|op| intake.op(&resource, op).map_err(control::rejection));
     Ok(IncrementalChange { ops: stored.collect::<Result<_, _>>()?, resource })
 }
 

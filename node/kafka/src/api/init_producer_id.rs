@@ -1,5 +1,5 @@
 //! InitProducerId (22): ids for idempotent producers, and the next epoch of a transactional id.
-//! Two-phase commit (KIP-939) is refused as by a Kafka that has it turned off.
+//! Two-phase commit (KIP-939) is rejected as by a Kafka that has it turned off.
 use model::transaction::ProducerEpoch;
 use node_cluster::access::{IdempotentWrite, TransactionalId, Write};
 use node_groups::InitProducer;

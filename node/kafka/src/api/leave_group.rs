@@ -5,7 +5,7 @@ use wire::kafka::messages::leave_group::{MemberIdentity, MemberResponse};
 use wire::kafka::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::groups::{code, refusal, who};
+use super::groups::{code, rejection, who};
 use crate::Call;
 
 /// Several members from this version on, each with its own error.
@@ -43,7 +43,7 @@ async fn leave(call: &Call, group: &Str, named: &[MemberIdentity]) -> Result<Vec
     let command = call.authorize(Run, Command::Leave { group: group.to_string(), members })?;
     match call.handles().groups.group_command(group.as_str(), command).await {
         Ok(Reply::Each(each)) => {
-            Ok(each.into_iter().map(|left| left.map_or_else(refusal, |()| ErrorCode::None)).collect())
+            Ok(each.into_iter().map(|left| left.map_or_else(rejection, |()| ErrorCode::None)).collect())
         }
         Ok(_) => Err(ErrorCode::UnknownServerError),
         Err(denied) => Err(code(&denied)),

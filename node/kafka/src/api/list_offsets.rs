@@ -1,5 +1,5 @@
 //! ListOffsets (2): the offset at a position or a time.
-//! Invariant: a special position that is newer than the request's version is refused, never taken for a timestamp.
+//! Invariant: a special position that is newer than the request's version is rejected, never taken for a timestamp.
 use futures::future::join_all;
 use node_cluster::access::Describe;
 use node_cluster::log::{Isolation, OffsetSpec};

@@ -10,7 +10,7 @@ use wire::kafka::messages::offset_commit::{
 use wire::kafka::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use wire::kafka::{ErrorCode, Uuid};
 
-use super::groups::{SentOffset, code, metadata_max, refusal};
+use super::groups::{SentOffset, code, metadata_max, rejection};
 use super::topic;
 use crate::Call;
 
@@ -55,7 +55,7 @@ fn find<'a>(call: &Call, image: &'a Image, asked: &OffsetCommitRequestTopic) -> 
     topic(call, Read, image, &asked.name, asked.topic_id).map(Permit::into_inner)
 }
 
-/// Refuses invalid partitions, and collects the offsets of the others.
+/// Rejects invalid partitions, and collects the offsets of the others.
 fn check(
     found: Result<&Topic, ErrorCode>,
     asked: &OffsetCommitRequestTopic,
@@ -93,7 +93,7 @@ async fn commit(call: &Call, commit: Commit) -> Result<(), ErrorCode> {
                 Ok(true) | Err(_) => Err(ErrorCode::IllegalGeneration),
             }
         }
-        Ok(Reply::Done(Err(code))) => Err(refusal(code)),
+        Ok(Reply::Done(Err(code))) => Err(rejection(code)),
         Ok(_) => Err(ErrorCode::UnknownServerError),
         Err(denied) => Err(code(&denied)),
     }

@@ -8,7 +8,7 @@ use wire::kafka::messages::offset_delete::{
 use wire::kafka::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::groups::{code, refusal};
+use super::groups::{code, rejection};
 use super::partition_of;
 use crate::Call;
 
@@ -55,11 +55,11 @@ async fn delete(
         Err(denied) => return Err(code(&denied)),
     };
     let whole = each.iter().find_map(|result| match result {
-        Err(code @ (Code::GroupIdNotFound | Code::NonEmptyGroup)) => Some(refusal(*code)),
+        Err(code @ (Code::GroupIdNotFound | Code::NonEmptyGroup)) => Some(rejection(*code)),
         _ => None,
     });
     whole.map_or_else(
-        || Ok(each.into_iter().map(|result| result.map_or_else(refusal, |()| ErrorCode::None)).collect()),
+        || Ok(each.into_iter().map(|result| result.map_or_else(rejection, |()| ErrorCode::None)).collect()),
         Err,
     )
 }

@@ -1,6 +1,6 @@
 //! Produce (0): has the log check each batch and queue it, in request order; the response waits for all commits.
 //! acks=1 is answered like acks=all. acks=0 has no response, so an error closes the connection. A batch is appended
-//! whole or not at all, and is copied only to correct it or to free a mostly refused frame.
+//! whole or not at all, and is copied only to correct it or to free a mostly rejected frame.
 mod delays;
 
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ use super::{endpoints, node, topic, transactions};
 use crate::Call;
 use crate::answer::{Answer, Error};
 use crate::errors::{KafkaError, Verb};
-use crate::refusals::{Failure, Key};
+use crate::rejections::{Failure, Key};
 
 /// From this version on a client may use zstd (KIP-110).
 const ZSTD_FROM: i16 = 7;
@@ -47,7 +47,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let begun = Instant::now();
     let frame_bytes = body.len();
     let request: ProduceRequest = messages::decode_request(call.version, body)?;
-    if !call.client.refusals.lock().make_room() {
+    if !call.client.rejections.lock().make_room() {
         return Err(Error::Refused("too many partitions of the connection wait for a batch to be sent again"));
     }
     let acks = request.acks;
@@ -69,8 +69,8 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     }
 
     let admit = |asked: &TopicProduceData, data: PartitionProduceData| {
-        if let Err(refusal) = &transaction {
-            return Err(refusal.clone().into());
+        if let Err(rejection) = &transaction {
+            return Err(rejection.clone().into());
         }
         let topic = find(&call, &image, asked)?;
         let records = data.records.unwrap_or_default();
@@ -85,7 +85,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     leave_frame(batches, frame_bytes);
 
     let topics = append_all(&call, admitted, &headers, transaction.ok().flatten());
-    let is_awaited = call.client.refusals.lock().awaits_new_producer;
+    let is_awaited = call.client.rejections.lock().awaits_new_producer;
     Ok(Box::pin(async move {
         // All appends are in flight with their own deadlines, so awaiting them in order costs nothing.
         let mut answered = Vec::with_capacity(topics.len());
@@ -162,7 +162,7 @@ fn append_all(
             None => Ok(Queued::Plain(log::append_checking_duplicate(&call.handles().log, request)?)),
         }
     };
-    let mut refusals = call.client.refusals.lock();
+    let mut rejections = call.client.rejections.lock();
     let mut headers = headers.iter();
     let mut append = |key, admitted: Admitted| {
         let is_known = |batch: &BatchFacts| {
@@ -171,8 +171,8 @@ fn append_all(
                 .is_ok_and(|request| log::knows_producer(&call.handles().log, request.partition, batch.producer_id))
         };
         match headers.next() {
-            Some(Some(batch)) if !is_known(batch) => refusals.unless_behind_gap(key, batch, || queue(admitted?)),
-            _ => refusals.unless_behind(key, || queue(admitted?)),
+            Some(Some(batch)) if !is_known(batch) => rejections.unless_behind_gap(key, batch, || queue(admitted?)),
+            _ => rejections.unless_behind(key, || queue(admitted?)),
         }
     };
     topics.into_iter().map(|topic| topic.map(&mut append)).collect()
@@ -186,27 +186,27 @@ fn producer_headers(request: &ProduceRequest) -> Vec<Option<BatchFacts>> {
 
 /// Records the failures of a request that has the batch of a new producer, and lets the next request begin.
 fn note_gaps(call: &Call, topics: Vec<Topic<Outcome>>, headers: &[Option<BatchFacts>]) -> Vec<Topic<Outcome>> {
-    let mut refusals = call.client.refusals.lock();
-    refusals.awaits_new_producer = false;
+    let mut rejections = call.client.rejections.lock();
+    rejections.awaits_new_producer = false;
     let mut headers = headers.iter();
     let mut note = |key: Key, outcome: Outcome| {
         if let (Some(Some(batch)), Err(failure)) = (headers.next(), &outcome) {
-            refusals.note_gap(key, batch, failure);
+            rejections.note_gap(key, batch, failure);
         }
         outcome
     };
     topics.into_iter().map(|topic| topic.map(&mut note)).collect()
 }
 
-/// Makes the outcomes agree with the refusals that the connection got before them. The batches that have `headers` are
-/// also acknowledged only in order.
+/// Makes the outcomes agree with the rejections that the connection got before them. The batches that have `headers`
+/// are also acknowledged only in order.
 fn in_line(call: &Call, topics: Vec<Topic<Outcome>>, headers: &[Option<BatchFacts>]) -> Vec<Topic<Outcome>> {
-    let mut refusals = call.client.refusals.lock();
+    let mut rejections = call.client.rejections.lock();
     let mut headers = headers.iter();
     let mut align = |key: Key, outcome: Outcome| {
-        let outcome = refusals.answer(key, outcome);
+        let outcome = rejections.answer(key, outcome);
         match headers.next() {
-            Some(Some(batch)) => refusals.acknowledge_in_order(key, batch, outcome),
+            Some(Some(batch)) => rejections.acknowledge_in_order(key, batch, outcome),
             _ => outcome,
         }
     };
@@ -231,7 +231,7 @@ fn commit_timeout(acks: i16, timeout_ms: i32) -> Duration {
     }
 }
 
-/// The request's transaction, if it names one. The response repeats a refusal for each partition.
+/// The request's transaction, if it names one. The response repeats a rejection for each partition.
 fn check_request(call: &Call, request: &ProduceRequest) -> Result<Option<TransactionalProduce>, KafkaError> {
     if !(-1..=1).contains(&request.acks) {
         return Err(KafkaError::new(ErrorCode::InvalidRequiredAcks, "acks must be -1, 0 or 1"));
@@ -240,19 +240,19 @@ fn check_request(call: &Call, request: &ProduceRequest) -> Result<Option<Transac
     let id = call.authorize(Write, TransactionalId(id.as_str()))?;
     let transaction =
         call.handles().groups.transactional_produce(id, call.client.connection, transactions::is_v2(call));
-    transaction.map(Some).map_err(|error| transactions::refusal(call, &error))
+    transaction.map(Some).map_err(|error| transactions::rejection(call, &error))
 }
 
 fn failure(call: &Call, error: TransactionError) -> Failure {
     match error {
         TransactionError::Log(error) => error.into(),
-        other => transactions::refusal(call, &other).into(),
+        other => transactions::rejection(call, &other).into(),
     }
 }
 
 impl From<KafkaError> for Failure {
-    fn from(refusal: KafkaError) -> Self {
-        Self::new(refusal, None)
+    fn from(rejection: KafkaError) -> Self {
+        Self::new(rejection, None)
     }
 }
 
@@ -262,13 +262,13 @@ impl From<BaseError> for Failure {
             BaseError::NotLeader { leader } | BaseError::FencedEpoch { leader } => Some(*leader),
             _ => None,
         };
-        Self::new(Verb::Append.refusal(&error), leader)
+        Self::new(Verb::Append.rejection(&error), leader)
     }
 }
 
 impl From<ProduceError> for Failure {
     fn from(error: ProduceError) -> Self {
-        let refusal = match error {
+        let rejection = match error {
             ProduceError::Log(error) => return error.into(),
             ProduceError::NoPartition { .. } => ErrorCode::UnknownTopicOrPartition.into(),
             ProduceError::InternalTopic(topic) => {
@@ -276,7 +276,7 @@ impl From<ProduceError> for Failure {
             }
             ProduceError::Invalid(invalid) => KafkaError::from(invalid),
         };
-        Self::new(refusal, None)
+        Self::new(rejection, None)
     }
 }
 
@@ -315,8 +315,8 @@ fn admit_topic(
     Topic { name: topic.name, id: topic.topic_id, partitions }
 }
 
-/// A batch keeps its whole frame in memory, but the tail cache counts only the batch. So if most of a frame is refused,
-/// the accepted batches are copied.
+/// A batch keeps its whole frame in memory, but the tail cache counts only the batch. So if most of a frame is
+/// rejected, the accepted batches are copied.
 fn leave_frame(batches: Vec<&mut Bytes>, frame_bytes: usize) {
     if batches.iter().map(|batch| batch.len()).sum::<usize>() < frame_bytes / 2 {
         for batch in batches {
@@ -389,15 +389,15 @@ fn answer(index: i32, outcome: Outcome, leaders: &mut BTreeSet<NodeId>) -> Parti
             answer.log_append_time_ms = appended.log_append_time_ms.unwrap_or(-1);
             answer.log_start_offset = appended.log_start;
         }
-        Err(Failure { refusal, leader, .. }) => {
-            answer.error_code = refusal.code.code();
-            answer.error_message = refusal.text();
+        Err(Failure { rejection, leader, .. }) => {
+            answer.error_code = rejection.code.code();
+            answer.error_message = rejection.text();
             let blame = |batch_index| BatchIndexAndErrorMessage {
                 batch_index,
-                batch_index_error_message: refusal.text(),
+                batch_index_error_message: rejection.text(),
                 ..Default::default()
             };
-            answer.record_errors = refusal.records.iter().copied().map(blame).collect();
+            answer.record_errors = rejection.records.iter().copied().map(blame).collect();
             if let Some(Leader { node: Some(id), epoch }) = leader {
                 leaders.insert(id);
                 answer.current_leader =

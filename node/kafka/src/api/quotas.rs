@@ -1,4 +1,4 @@
-//! What the two APIs of quotas share: Kafka's types of entities, and the refusal of bad input.
+//! What the two APIs of quotas share: Kafka's types of entities, and the rejection of bad input.
 use wire::kafka::ErrorCode;
 
 use crate::errors::KafkaError;

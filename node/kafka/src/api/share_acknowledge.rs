@@ -14,9 +14,9 @@ use crate::Call;
 use crate::errors::KafkaError;
 
 pub(crate) async fn answer(call: Call, request: ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {
-    acknowledge(&call, &request).await.unwrap_or_else(|refusal| ShareAcknowledgeResponse {
-        error_code: refusal.code.code(),
-        error_message: refusal.text(),
+    acknowledge(&call, &request).await.unwrap_or_else(|rejection| ShareAcknowledgeResponse {
+        error_code: rejection.code.code(),
+        error_message: rejection.text(),
         ..Default::default()
     })
 }
@@ -41,12 +41,12 @@ fn respond(
 ) -> ShareAcknowledgeResponse {
     let mut leaders = BTreeSet::new();
     let mut partition = |response: &PartitionResponse| {
-        let refusal = acknowledgements.refusal(call, response);
+        let rejection = acknowledgements.rejection(call, response);
         let (leader_id, leader_epoch) = current_leader(response, &mut leaders);
         PartitionData {
             partition_index: response.partition.index.0,
-            error_code: KafkaError::code_of(refusal.as_ref()),
-            error_message: refusal.as_ref().and_then(KafkaError::text),
+            error_code: KafkaError::code_of(rejection.as_ref()),
+            error_message: rejection.as_ref().and_then(KafkaError::text),
             current_leader: LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() },
             ..Default::default()
         }

@@ -19,7 +19,7 @@ use wire::kafka::messages::share_fetch::{
 use wire::kafka::messages::{self, ShareFetchRequest, ShareFetchResponse};
 
 use super::acknowledgements::{Acknowledgements, acknowledgements_of};
-use super::shares::{current_leader, partition_by_id, partition_refusal, session_key};
+use super::shares::{current_leader, partition_by_id, partition_rejection, session_key};
 use super::{endpoints, served_batch, uuid, wait_deadline};
 use crate::answer::Error;
 use crate::errors::KafkaError;
@@ -42,13 +42,13 @@ pub(crate) async fn answer(call: Call, body: Bytes) -> Result<Option<Response>, 
     let mut acknowledgements = acknowledgements_of!(request);
     let step = match accept(&call, &request, &acknowledgements) {
         Ok(step) => step,
-        Err(refusal) => {
+        Err(rejection) => {
             // After these two a client opens a new session, so it does not ask the same again.
-            if !matches!(refusal.code, ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) {
+            if !matches!(rejection.code, ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) {
                 sleep_until(after_error).await;
             }
-            let error_code = refusal.code.code();
-            let refused = ShareFetchResponse { error_code, error_message: refusal.text(), ..Default::default() };
+            let error_code = rejection.code.code();
+            let refused = ShareFetchResponse { error_code, error_message: rejection.text(), ..Default::default() };
             return Ok(Some(messages::encode_response(call.correlation_id, call.version, &refused)?.into()));
         }
     };
@@ -215,7 +215,7 @@ fn served(
     response: &PartitionResponse,
     leaders: &mut BTreeSet<NodeId>,
 ) -> (PartitionData, Vec<ServedBatch>) {
-    let unacknowledged = acknowledgements.refusal(call, response);
+    let unacknowledged = acknowledgements.rejection(call, response);
     let (leader_id, leader_epoch) = current_leader(response, leaders);
     let data = PartitionData {
         partition_index: response.partition.index.0,
@@ -225,7 +225,7 @@ fn served(
         ..Default::default()
     };
 
-    let refusal = match &response.acquired {
+    let rejection = match &response.acquired {
         Ok(acquired) => match acquired.batches.iter().map(served_batch).collect::<Result<Vec<_>, _>>() {
             Ok(batches) => {
                 let acquired_records = acquired.ranges.iter().map(acquired_records).collect();
@@ -233,9 +233,9 @@ fn served(
             }
             Err(code) => KafkaError::from(code),
         },
-        Err(error) => partition_refusal(call, response.partition, error),
+        Err(error) => partition_rejection(call, response.partition, error),
     };
-    (PartitionData { error_code: refusal.code.code(), error_message: refusal.text(), ..data }, Vec::new())
+    (PartitionData { error_code: rejection.code.code(), error_message: rejection.text(), ..data }, Vec::new())
 }
 
 fn acquired_records(range: &AcquiredRange) -> AcquiredRecords {

@@ -24,9 +24,9 @@ pub(crate) async fn answer(call: Call, request: ShareGroupDescribeRequest) -> Sh
 }
 
 async fn describe(call: &Call, group_id: Str, with_operations: bool) -> DescribedGroup {
-    let described = read(call, &group_id).await.unwrap_or_else(|refusal| DescribedGroup {
-        error_code: refusal.code.code(),
-        error_message: refusal.text(),
+    let described = read(call, &group_id).await.unwrap_or_else(|rejection| DescribedGroup {
+        error_code: rejection.code.code(),
+        error_message: rejection.text(),
         ..Default::default()
     });
     DescribedGroup { authorized_operations: operations(call, &group_id, with_operations), group_id, ..described }

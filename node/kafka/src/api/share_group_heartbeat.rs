@@ -18,9 +18,9 @@ use crate::errors::KafkaError;
 pub(crate) async fn answer(call: Call, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
     let beaten = match beat(&call, &request).await {
         Ok(beaten) => beaten,
-        Err(refusal) => {
-            let error_code = refusal.code.code();
-            return ShareGroupHeartbeatResponse { error_code, error_message: refusal.text(), ..Default::default() };
+        Err(rejection) => {
+            let error_code = rejection.code.code();
+            return ShareGroupHeartbeatResponse { error_code, error_message: rejection.text(), ..Default::default() };
         }
     };
 

@@ -48,11 +48,11 @@ impl From<ShareError> for KafkaError {
 
 /// The error of a partition in a ShareFetch or a ShareAcknowledge. Java and librdkafka pass REQUEST_TIMED_OUT on to the
 /// application, so a passing error gets a code of Fetch.
-pub(super) fn partition_refusal(call: &Call, partition: PartitionRef, error: &ShareError) -> KafkaError {
+pub(super) fn partition_rejection(call: &Call, partition: PartitionRef, error: &ShareError) -> KafkaError {
     let is_known = || call.handles().image().topic_by_id(partition.topic).is_some_and(|topic| !topic.is_hidden());
     match error {
         ShareError::Partition(Error::UnknownPartition) if !is_known() => ErrorCode::UnknownTopicId.into(),
-        ShareError::Partition(error) => Verb::Read.refusal(error),
+        ShareError::Partition(error) => Verb::Read.rejection(error),
         _ => error.clone().into(),
     }
 }
@@ -78,8 +78,8 @@ pub(super) fn topic_id<A: Action>(call: &Call, action: A, name: &Str) -> Result<
     topic(call, action, &image, name, Uuid::ZERO).map(|topic| topic.id)
 }
 
-/// Why offsets are not changed: [`topic_id`] has refused their topic, or their result is an error.
-pub(super) fn refusal_of(result: Result<Option<&Result<(), ShareError>>, ErrorCode>) -> Option<KafkaError> {
+/// Why offsets are not changed: [`topic_id`] has rejected their topic, or their result is an error.
+pub(super) fn rejection_of(result: Result<Option<&Result<(), ShareError>>, ErrorCode>) -> Option<KafkaError> {
     match result {
         Ok(result) => Some(result?.clone().err()?.into()),
         Err(code) => Some(code.into()),

@@ -1,4 +1,4 @@
-//! Shared by the APIs of transactions: who sends a request, and Kafka's code for a refusal in each API and version.
+//! Shared by the APIs of transactions: who sends a request, and Kafka's code for a rejection in each API and version.
 //! Invariant: an unknown outcome gets a code that clients repeat. After any other they may abort what is committed.
 use model::transaction::ProducerEpoch;
 use node_cluster::access::{TransactionalId, Write};
@@ -29,7 +29,7 @@ pub(super) fn is_v2(call: &Call) -> bool {
     matches!((call.api, call.version), (ApiKey::Produce, 12..) | (ApiKey::EndTxn | ApiKey::TxnOffsetCommit, 5..))
 }
 
-pub(super) fn refusal(call: &Call, error: &TransactionError) -> KafkaError {
+pub(super) fn rejection(call: &Call, error: &TransactionError) -> KafkaError {
     KafkaError::new(code(call, error), error.to_string())
 }
 

@@ -49,7 +49,7 @@ pub(crate) async fn answer(call: Call, request: TxnOffsetCommitRequest) -> TxnOf
     TxnOffsetCommitResponse { topics, ..Default::default() }
 }
 
-/// Refuses invalid partitions, and collects the offsets of the others.
+/// Rejects invalid partitions, and collects the offsets of the others.
 fn check(
     found: Result<&Topic, ErrorCode>,
     asked: &TxnOffsetCommitRequestTopic,

@@ -5,7 +5,7 @@ use wire::kafka::messages::update_features::{FeatureUpdateKey, UpdatableFeatureR
 use wire::kafka::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::control::{self, clamp_timeout, refuse_twice};
+use super::control::{self, clamp_timeout, reject_twice};
 use crate::Call;
 use crate::errors::KafkaError;
 
@@ -19,11 +19,11 @@ pub(crate) async fn answer(call: Call, request: UpdateFeaturesRequest) -> Update
     let version = call.version;
     let asked: Vec<(String, FeatureUpdateKey)> =
         request.feature_updates.into_iter().map(|update| (update.feature.as_str().to_owned(), update)).collect();
-    let items = refuse_twice(asked, |name| format!("Duplicate feature '{name}' in request."));
+    let items = reject_twice(asked, |name| format!("Duplicate feature '{name}' in request."));
     let items: Vec<_> = items.into_iter().map(|item| item.and_then(|(_, update)| wanted(&update, version))).collect();
     let command = |updates| Command::UpdateFeatures(UpdateFeatures { updates, validate_only });
     let results = match items.iter().find_map(|item| item.as_ref().err().cloned()) {
-        Some(refusal) => names.iter().map(|_| Err(refusal.clone())).collect(),
+        Some(rejection) => names.iter().map(|_| Err(rejection.clone())).collect(),
         None => control::each(&call, clamp_timeout(request.timeout_ms), items, command, outcome::each).await,
     };
     response(version, names.into_iter().zip(results.into_iter().map(Result::err)).collect())
@@ -42,16 +42,16 @@ fn wanted(update: &FeatureUpdateKey, version: i16) -> Result<FeatureUpdate, Kafk
     Ok(FeatureUpdate { name: update.feature.as_str().to_owned(), level: update.max_version_level, may_lower })
 }
 
-/// The first refusal fails the whole request, as in Kafka 4. Versions below 2 also have a result for each feature.
+/// The first rejection fails the whole request, as in Kafka 4. Versions below 2 also have a result for each feature.
 fn response(version: i16, results: Vec<(Str, Option<KafkaError>)>) -> UpdateFeaturesResponse {
-    let first = results.iter().find_map(|(_, refusal)| refusal.as_ref());
+    let first = results.iter().find_map(|(_, rejection)| rejection.as_ref());
     let error_code = KafkaError::code_of(first);
     let error_message = first.and_then(KafkaError::text);
 
-    let result = |(feature, refusal): (Str, Option<KafkaError>)| UpdatableFeatureResult {
+    let result = |(feature, rejection): (Str, Option<KafkaError>)| UpdatableFeatureResult {
         feature,
-        error_code: KafkaError::code_of(refusal.as_ref()),
-        error_message: refusal.as_ref().and_then(KafkaError::text),
+        error_code: KafkaError::code_of(rejection.as_ref()),
+        error_message: rejection.as_ref().and_then(KafkaError::text),
         ..Default::default()
     };
     let results = if version < 2 { results.into_iter().map(result).collect() } else { Vec::new() };

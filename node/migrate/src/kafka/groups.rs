@@ -86,7 +86,8 @@ pub fn by_type(positions: &Positions) -> (Commits, BTreeMap<&str, Offsets>) {
     (commits, starts)
 }
 
-/// Copies the configs that are set on a group to Flotilla. The group can move without them, so a refusal is a warning.
+/// Copies the configs that are set on a group to Flotilla. The group can move without them, so a rejection is a
+/// warning.
 pub async fn copy_configs(sides: &Sides, group: &str) -> Result<()> {
     let copied = async {
         let changes = own_configs(&sides.source, group).await?;

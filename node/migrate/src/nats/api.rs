@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 use super::client::Client;
 
 pub const NO_MESSAGE: u32 = 10037;
-/// Flotilla refuses these fields of a stream, and a copy needs neither: it keeps the sequences, and each consumer has
+/// Flotilla rejects these fields of a stream, and a copy needs neither: it keeps the sequences, and each consumer has
 /// already inherited its limits.
 pub const DROPPED_FIELDS: [&str; 2] = ["first_seq", "consumer_limits"];
 
 /// An error response of JetStream.
 #[derive(Debug, Deserialize, thiserror::Error)]
 #[error("{description}")]
-pub struct Refusal {
+pub struct Rejection {
     pub code: u16,
     #[serde(default)]
     pub err_code: u32,
@@ -146,19 +146,21 @@ fn without_server_metadata(config: &Value) -> Value {
     config
 }
 
-/// Decodes a response. An error response becomes a [`Refusal`].
+/// Decodes a response. An error response becomes a [`Rejection`].
 pub fn decode<T: DeserializeOwned>(response: &[u8]) -> Result<T> {
     let response: Value = serde_json::from_slice(response).context("the response of JetStream is not JSON")?;
     if let Some(error) = response.get("error") {
-        return Err(Refusal::deserialize(error)?.into());
+        return Err(Rejection::deserialize(error)?.into());
     }
     serde_json::from_value(response).context("the response of JetStream has an unexpected form")
 }
 
-/// Turns the refusal with the code `absent` into `None`.
+/// Turns the rejection with the code `absent` into `None`.
 pub fn optional<T>(result: Result<T>, absent: u32) -> Result<Option<T>> {
     match result {
-        Err(error) if error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.err_code == absent) => Ok(None),
+        Err(error) if error.downcast_ref::<Rejection>().is_some_and(|rejection| rejection.err_code == absent) => {
+            Ok(None)
+        }
         result => result.map(Some),
     }
 }

@@ -10,7 +10,7 @@ use node_client::Credentials;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
-use super::api::{Consumer, DROPPED_FIELDS, Listing, Refusal, Stream};
+use super::api::{Consumer, DROPPED_FIELDS, Listing, Rejection, Stream};
 use super::client::Client;
 use crate::Context;
 use crate::args::{Run, is_selected};
@@ -174,25 +174,25 @@ fn check_consumers(report: &mut Report, stream: &Stream, consumers: &[Consumer])
 async fn try_definitions(report: &mut Report, trial: &Client, stream: &Stream, consumers: &[Consumer]) -> Result<()> {
     let name = stream.name();
     if let Err(error) = trial.create_stream(stream).await {
-        return report_refusal(report, "stream", name, error);
+        return report_rejection(report, "stream", name, error);
     }
     report.fits("stream", name);
     for consumer in consumers.iter().filter(|consumer| consumer.is_copied()) {
         let label = format!("{name}/{}", consumer.name);
         match trial.put_consumer(name, consumer).await {
             Ok(_) => report.fits("consumer", label),
-            Err(error) => report_refusal(report, "consumer", &label, error)?,
+            Err(error) => report_rejection(report, "consumer", &label, error)?,
         }
     }
     trial.call::<Value>(&format!("STREAM.DELETE.{name}"), &json!({})).await.map(drop)
 }
 
 /// Any other error ends the dry run, which must not succeed with a definition that it has not tried.
-fn report_refusal(report: &mut Report, kind: &str, name: &str, error: anyhow::Error) -> Result<()> {
-    let Some(refusal) = error.downcast_ref::<Refusal>().filter(|refusal| refusal.code != 503) else {
+fn report_rejection(report: &mut Report, kind: &str, name: &str, error: anyhow::Error) -> Result<()> {
+    let Some(rejection) = error.downcast_ref::<Rejection>().filter(|rejection| rejection.code != 503) else {
         return Err(error.context(format!("the temporary node failed to try the {kind} {name}")));
     };
-    report.blocks(kind, name, format!("Flotilla refuses it: {refusal}."), CONFIG_REMEDY);
+    report.blocks(kind, name, format!("Flotilla refuses it: {rejection}."), CONFIG_REMEDY);
     Ok(())
 }
 

@@ -23,7 +23,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(3);
 const GREETING_BYTES_MAX: u64 = 64 << 10;
 
 pub struct Client {
-    /// [`Side::Flotilla`] refuses any other server, so that a wrong address cannot change the source.
+    /// [`Side::Flotilla`] rejects any other server, so that a wrong address cannot change the source.
     pub side: Side,
     /// The contents of a credentials file.
     pub creds: Option<Secret>,

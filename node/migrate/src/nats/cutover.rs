@@ -80,9 +80,9 @@ impl Nats<'_> {
         let stream = self.source.stream(name).await?;
         let late = moved.cutover_end.max(stream.state.start())..stream.state.end;
         let remedy = format!("publish the sequences {} to {} of {name} yourself", late.start + 1, late.end);
-        let refusal = |reason: &str| Fault::Record { offset: late.start, reason: format!("{reason}: {remedy}") };
-        ensure!(late.is_empty() || !stream.is_indexed(), refusal("a late message could replace a newer one"));
-        ensure!(late.is_empty() || stream.config["no_ack"] != true, refusal("the stream confirms no publish"));
+        let rejection = |reason: &str| Fault::Record { offset: late.start, reason: format!("{reason}: {remedy}") };
+        ensure!(late.is_empty() || !stream.is_indexed(), rejection("a late message could replace a newer one"));
+        ensure!(late.is_empty() || stream.config["no_ack"] != true, rejection("the stream confirms no publish"));
         Ok(late)
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::controller::security::Operation;
-use model::stream::{Delivered, Ephemeral, Id, LeaseVerdict, Leases, NamedCursorView, Receipt, Rules, StreamRefusal};
+use model::stream::{Delivered, Ephemeral, Id, LeaseVerdict, Leases, NamedCursorView, Receipt, Rules, StreamRejection};
 use model::subject;
 use node_cluster::access::{AlterConfigs, Delete, Describe, Permit, Read, Strictly};
 use node_delivery::{
@@ -56,17 +56,17 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     check_delivery(client, &config, &of_stream)?;
     let seen = client.session.authorize_consumer(Describe, &cursor, new.ephemeral.as_ref())?;
     let found = match Box::pin(renewed_view(client, &cursor, &seen, &new)).await {
-        Ok(view) if Consumer::of(&view).is_ok_and(|it| it.yields_to(&config)) => Err(StreamRefusal::NoCursor.into()),
+        Ok(view) if Consumer::of(&view).is_ok_and(|it| it.yields_to(&config)) => Err(StreamRejection::NoCursor.into()),
         found => found,
     };
-    if matches!(found, Err(StreamError::Refused(StreamRefusal::NoCursor))) {
+    if matches!(found, Err(StreamError::Refused(StreamRejection::NoCursor))) {
         check_new(&action, &config, &of_stream)?;
     }
     if !is_reader(client, &cursor, &new, &of_stream) {
         check_among_others(client, &cursor, &config, &of_stream).await?;
     }
     let view = match found {
-        Err(StreamError::Refused(StreamRefusal::NoCursor)) => {
+        Err(StreamError::Refused(StreamRejection::NoCursor)) => {
             match open(client, &cursor, &new, &of_stream).await {
                 Ok(()) => Box::pin(announce_pause(client, &cursor, paused_until_ms)).await,
                 // Workers that start side by side all create their consumer.
@@ -80,7 +80,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
 
     // A leader of an earlier release replaces no reader, and an update would inherit what the reader has taken.
     let known = Consumer::of(&view).ok().filter(|known| !known.yields_to(&config));
-    let known = known.ok_or(StreamError::Refused(StreamRefusal::Exists))?;
+    let known = known.ok_or(StreamError::Refused(StreamRejection::Exists))?;
     if known.config == config {
         return describe(client, &cursor, &view);
     }
@@ -115,7 +115,7 @@ async fn announce_pause(client: &Client, cursor: &NamedCursor, until_ms: Option<
     }
 }
 
-/// Refuses a way of pushing or pulling that the client or the stream cannot have.
+/// Rejects a way of pushing or pulling that the client or the stream cannot have.
 fn check_delivery(client: &Client, config: &Config, stream: &stream::Config) -> Result<()> {
     if !config.push.deliver_subject.is_empty() {
         client.session.inbox(&config.push.deliver_subject).map_err(|refused| match refused {
@@ -128,7 +128,7 @@ fn check_delivery(client: &Client, config: &Config, stream: &stream::Config) -> 
     Ok(())
 }
 
-/// Refuses to create a consumer. The policies of one that exists cannot change.
+/// Rejects to create a consumer. The policies of one that exists cannot change.
 fn check_new(action: &str, config: &Config, stream: &stream::Config) -> Result<()> {
     let is_work_queue = stream.retention == Retention::WorkQueue;
     config.check_effect()?;
@@ -141,7 +141,7 @@ fn check_new(action: &str, config: &Config, stream: &stream::Config) -> Result<(
     Ok(())
 }
 
-/// Refuses to take a push consumer from its subscribers. Members of a group that start side by side each propose a
+/// Rejects to take a push consumer from its subscribers. Members of a group that start side by side each propose a
 /// deliver subject, and learn by this error to use the first one's.
 async fn check_unbound(client: &Client, known: &Config, config: &Config) -> Result<()> {
     let subject = &known.push.deliver_subject;
@@ -149,7 +149,7 @@ async fn check_unbound(client: &Client, known: &Config, config: &Config) -> Resu
         return Ok(());
     }
     sleep(UNSUBSCRIBE_DELAY).await;
-    if client.session.is_heard(subject) { Err(StreamError::Refused(StreamRefusal::Exists).into()) } else { Ok(()) }
+    if client.session.is_heard(subject) { Err(StreamError::Refused(StreamRejection::Exists).into()) } else { Ok(()) }
 }
 
 /// Describes the consumer that a client wants to create or update. Restarts its inactivity timeout, so that it expires
@@ -230,7 +230,7 @@ fn undelivered_from(view: &NamedCursorView) -> i64 {
     view.leases.delivered.next.min(oldest.unwrap_or(i64::MAX))
 }
 
-/// Refuses what the stream does not allow. Only an upgraded log judges consumers that are created at the same time.
+/// Rejects what the stream does not allow. Only an upgraded log judges consumers that are created at the same time.
 async fn check_among_others(
     client: &Client,
     cursor: &NamedCursor,

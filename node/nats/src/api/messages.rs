@@ -103,12 +103,12 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
     let (name, last) = names.split_once('.').unwrap_or((names, ""));
     let finding = async {
         let stream = client.session.stream_for(Read, name).await?;
-        if refuses_direct(client, &stream) {
+        if rejects_direct(client, &stream) {
             // Another node may just have updated the stream.
             if !Box::pin(client.shared.check_image()).await {
                 return Err(Failure::no_controller());
             }
-            if refuses_direct(client, &stream) {
+            if rejects_direct(client, &stream) {
                 return Err(Failure::no_stream());
             }
         }
@@ -152,7 +152,7 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
     client.answer_only(Recipients::ReadersOf(name), inbox, &headers, payload);
 }
 
-fn refuses_direct(client: &Client, stream: &node_delivery::StreamHandle) -> bool {
+fn rejects_direct(client: &Client, stream: &node_delivery::StreamHandle) -> bool {
     let Ok(listening) = client.session.listening(stream) else { return false };
     let known = client.stream_of(&listening);
     known.has_declined_direct && !known.config.allow_direct

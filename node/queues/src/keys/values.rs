@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::limits::{STRING_KEY_BYTES_MAX, STRING_VALUE_BYTES_MAX};
-use model::stream::{Condition, IdRefusal, KeyEnd, StreamRefusal, Ttl, UnmetCondition, WantedId};
+use model::stream::{Condition, IdRejection, KeyEnd, StreamRejection, Ttl, UnmetCondition, WantedId};
 use node_cluster::access::{Caller, Permit, Read, Write};
 use node_delivery::{FoundKey, NewEntry, StreamError, StreamHandle, digest};
 
@@ -191,9 +191,9 @@ impl Keys {
 fn is_set_despite(error: StreamError) -> Result<bool, KeyError> {
     use UnmetCondition::{BytesMax, Duplicate, KeysMax, Unexpected};
     match error {
-        StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(Duplicate(_)))) => Ok(true),
-        StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(Unexpected(_)))) => Ok(false),
-        StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(KeysMax | BytesMax) | IdRefusal::StreamFull)) => {
+        StreamError::Refused(StreamRejection::Id(IdRejection::Unmet(Duplicate(_)))) => Ok(true),
+        StreamError::Refused(StreamRejection::Id(IdRejection::Unmet(Unexpected(_)))) => Ok(false),
+        StreamError::Refused(StreamRejection::Id(IdRejection::Unmet(KeysMax | BytesMax) | IdRejection::StreamFull)) => {
             Err(KeyError::Full)
         }
         other => Err(other.into()),
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_resend_has_won_and_a_full_log_is_no_lost_race() {
-        let after = |unmet| is_set_despite(StreamRefusal::Id(IdRefusal::Unmet(unmet)).into());
+        let after = |unmet| is_set_despite(StreamRejection::Id(IdRejection::Unmet(unmet)).into());
         assert_eq!(after(UnmetCondition::Duplicate(7)), Ok(true));
         assert_eq!(after(UnmetCondition::Unexpected(8)), Ok(false));
         assert_eq!(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::controller::topology::{KindRefusal, LogOperation, Queue};
+use model::controller::topology::{KindRejection, LogOperation, Queue};
 use node_cluster::Cluster;
 use node_cluster::access::{Caller, Configure, Permit};
 use node_delivery::{Delivery, StreamError, StreamHandle};
@@ -31,7 +31,7 @@ pub enum NotDeleted {
     #[error("queue '{}' in vhost '{}' is not empty", .0.name, .0.vhost)]
     NotEmpty(Arc<Queue>),
     #[error(transparent)]
-    Kind(#[from] KindRefusal),
+    Kind(#[from] KindRejection),
     #[error(transparent)]
     Uncounted(#[from] ConsumeError),
     #[error(transparent)]

@@ -7,7 +7,7 @@ use model::controller::topology::{Arguments, Queue};
 use model::exchange::Routed;
 use model::{GroupId, NodeId};
 use node_base::message::{Content, Death, key_text};
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::queues::Request;
 use node_cluster::access::Permit;
 use node_delivery::Topology;

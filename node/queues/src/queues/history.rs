@@ -15,7 +15,7 @@ use model::partition::History;
 use model::{GroupId, TopicId};
 use node_base::PeerCallError;
 use node_base::log_limit::LogLimit;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::requests::{CommittedTopics, HistoryBytes, Trim};
 use node_cluster::Cluster;
 use node_cluster::access::{Caller, Delete, Forbidden, Permit, Read};

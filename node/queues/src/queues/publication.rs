@@ -72,7 +72,7 @@ impl PublishRequest {
     }
 }
 
-/// Why a message cannot be published as it is. No queue has got it. Where RabbitMQ refuses too, the text is RabbitMQ's.
+/// Why a message cannot be published as it is. No queue has got it. Where RabbitMQ rejects too, the text is RabbitMQ's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMessage {
     #[error(transparent)]
@@ -104,7 +104,7 @@ pub enum InvalidMessage {
 }
 
 impl InvalidMessage {
-    /// The code with which RabbitMQ refuses such a message, over AMQP and in its management API.
+    /// The code with which RabbitMQ rejects such a message, over AMQP and in its management API.
     pub fn reply_code(&self) -> ReplyCode {
         match self {
             Self::NoExchange(..) => ReplyCode::NotFound,

@@ -1,5 +1,5 @@
 //! Makes a Redis stream, a JetStream stream or a bucket that `flotilla restore` then fills from a backup (ADR 018).
-//! Invariants: no existing stream is changed; a stream gets its subjects only once its log refuses publishers.
+//! Invariants: no existing stream is changed; a stream gets its subjects only once its log rejects publishers.
 mod strings;
 
 use std::collections::BTreeMap;
@@ -85,7 +85,7 @@ impl QueueRestore {
             .metadata()
             .require(Level::V5)
             .await
-            .map_err(|refusal| NotRestored::Unsuited(refusal.to_string()))?;
+            .map_err(|rejection| NotRestored::Unsuited(rejection.to_string()))?;
 
         let mut draft = self.topology.draft().await?;
         let image = self.cluster.image();

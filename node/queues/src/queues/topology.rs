@@ -58,7 +58,7 @@ pub struct DeclaredQueue {
 /// Why a change of the topology did not happen, or may not have.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TopologyFailure {
-    /// The controller refuses it; nothing changed.
+    /// The controller rejects it; nothing changed.
     #[error(transparent)]
     Refused(#[from] TopologyError),
     /// The controller cannot be reached, or its answer was lost; the text says which.
@@ -111,7 +111,7 @@ impl QueueTopology {
     /// Declares a queue, with its topic if it is new. Without a name it gets one. An existing queue is renewed.
     ///
     /// # Errors
-    /// Refused, or the controller or the leader of an expiring queue cannot be reached.
+    /// Rejected, or the controller or the leader of an expiring queue cannot be reached.
     pub async fn declare_queue(
         &self,
         caller: &Caller,
@@ -128,7 +128,7 @@ impl QueueTopology {
     /// the deletion and creates a new queue. Without `wants_counts`, only a queue that needs a renewal is counted.
     ///
     /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Rejected, or the controller cannot be reached.
     pub async fn declare_and_count(
         &self,
         caller: &Caller,
@@ -214,7 +214,7 @@ impl QueueTopology {
     /// Deletes the queue of this name, its bindings, and its topic if that was made for it.
     ///
     /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Rejected, or the controller cannot be reached.
     pub async fn delete_queue(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
         let name = name.to_owned();
         self.change(caller, vhost, TopologyChange::DeleteQueue { name, topic: None }).await
@@ -232,7 +232,7 @@ impl QueueTopology {
     /// Declares an exchange.
     ///
     /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Rejected, or the controller cannot be reached.
     pub async fn declare_exchange(
         &self,
         caller: &Caller,
@@ -246,7 +246,7 @@ impl QueueTopology {
     /// Deletes an exchange and its bindings; with `if_unused` only one that is the source of none.
     ///
     /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Rejected, or the controller cannot be reached.
     pub async fn delete_exchange(
         &self,
         caller: &Caller,
@@ -261,7 +261,7 @@ impl QueueTopology {
     /// Binds a queue or an exchange to an exchange.
     ///
     /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Rejected, or the controller cannot be reached.
     pub async fn bind(&self, caller: &Caller, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
         let is_first_use = binding.source == SUBJECTS_EXCHANGE && self.exchange(vhost, SUBJECTS_EXCHANGE).is_none();
         if is_first_use && self.cluster.image().require(Level::V4).is_ok() {
@@ -379,7 +379,7 @@ impl QueueTopology {
     /// Makes a virtual host if it is missing, and sets its metadata. Below storage level 3 the metadata is not kept.
     ///
     /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Rejected, or the controller cannot be reached.
     pub async fn describe_vhost(
         &self,
         caller: &Caller,

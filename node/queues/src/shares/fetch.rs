@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use model::stream::{Acknowledgement, StreamRefusal};
+use model::stream::{Acknowledgement, StreamRejection};
 use node_base::{Error, Leader, PartitionRef};
 use node_cluster::access::{Caller, Permit, Read};
 use node_delivery::{AcquireRequest, Acquired, Handover, NamedCursor, ReadWatermark, StreamError, Waiter};
@@ -249,7 +249,7 @@ impl Part {
             shares.0.log.led_partition(partition, None)?;
             Ok(cursor)
         });
-        led.map_err(|error| self.refuse(member, error)).ok()
+        led.map_err(|error| self.reject(member, error)).ok()
     }
 
     /// Brings the cursor in order, and sends the acknowledgements.
@@ -271,7 +271,7 @@ impl Part {
         self.exchange(member, &cursor, limit, at_least_one).await;
     }
 
-    fn refuse(&mut self, member: &Member, error: ShareError) {
+    fn reject(&mut self, member: &Member, error: ShareError) {
         if error == ShareError::Partition(Error::UnknownPartition) {
             member.forget(self.response.partition);
         }
@@ -322,7 +322,7 @@ impl Part {
             Err(error) => {
                 self.waiter = None;
                 match error {
-                    StreamError::Refused(StreamRefusal::NoCursor | StreamRefusal::Exists) => {
+                    StreamError::Refused(StreamRejection::NoCursor | StreamRejection::Exists) => {
                         member.note_closed(self.response.partition, Duration::ZERO);
                     }
                     StreamError::Unavailable(_) => {}
@@ -346,7 +346,7 @@ fn supply(member: &Member, partition: PartitionRef, max: usize) -> Option<usize>
 }
 
 fn unacknowledged(member: &Member, cursor: &NamedCursor, error: StreamError) -> ShareError {
-    use StreamRefusal::{Exists, Invalid, NoCursor, NotHeld};
+    use StreamRejection::{Exists, Invalid, NoCursor, NotHeld};
     match error {
         StreamError::Refused(NotHeld | NoCursor | Exists | Invalid(_)) => ShareError::NotHeld,
         StreamError::Unavailable(_) => Error::NotLeader { leader: member.shares.leader(cursor.stream.group()) }.into(),

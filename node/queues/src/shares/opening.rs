@@ -4,7 +4,7 @@ use model::config::share::OffsetReset;
 use model::controller::Image;
 use model::coordinator::Code;
 use model::coordinator::share::{ReadTopic, ShareChange, ShareSummary};
-use model::stream::{Leases, Rules, ShareRules, StreamRefusal};
+use model::stream::{Leases, Rules, ShareRules, StreamRejection};
 use node_base::{Error, PartitionRef};
 use node_cluster::access::{Permit, Read};
 use node_delivery::{CursorStart, NamedCursor, SeekTo, StreamError};
@@ -23,7 +23,7 @@ pub(super) enum Start {
     /// As `Resume`, but only in a topic that the group has recorded, so that deleted offsets stay deleted. Works on any
     /// node for a partition that was added to the topic later.
     Unfetched,
-    /// Refused if the group has members.
+    /// Rejected if the group has members.
     At(i64),
 }
 
@@ -58,7 +58,7 @@ impl Shares {
     ) -> Result<(), ShareError> {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_open(cursor, partition, start).await {
-                Err(ShareError::Cursor(StreamError::Refused(StreamRefusal::Exists | StreamRefusal::NoCursor))) => {}
+                Err(ShareError::Cursor(StreamError::Refused(StreamRejection::Exists | StreamRejection::NoCursor))) => {}
                 opened => return opened,
             }
         }
@@ -90,7 +90,7 @@ impl Shares {
             // A replacement would keep the generation that the sweep is closing. The next attempt opens a new cursor.
             let leftover = Permit::node(NamedCursor::clone(cursor));
             Box::pin(self.delivery().consumers().close_generation(&leftover, own.generation)).await?;
-            return Err(ShareError::Cursor(StreamError::Refused(StreamRefusal::NoCursor)));
+            return Err(ShareError::Cursor(StreamError::Refused(StreamRejection::NoCursor)));
         }
         match start {
             Start::Resume | Start::Unfetched

@@ -1,8 +1,8 @@
 //! The rights to a consumer: those of its cursor, but a reader, and the deletion of a user's own ephemeral consumer,
 //! need no ACL for the name that a client has made up.
-//! Invariant: both still need the right to read the stream, and an ACL that denies the group refuses both.
+//! Invariant: both still need the right to read the stream, and an ACL that denies the group rejects both.
 use model::controller::security::{Authorization, Operation, Resource};
-use model::stream::{Ephemeral, NamedCursorView, Receipt, RetentionPolicy, StreamRefusal};
+use model::stream::{Ephemeral, NamedCursorView, Receipt, RetentionPolicy, StreamRejection};
 use node_cluster::access::{AccessDecision, Action, Describe, Forbidden, Permit, Read, on_stream};
 use node_delivery::{Advisory, ConsumerEvent, NamedCursor, StreamError, StreamHandle};
 
@@ -111,7 +111,7 @@ impl SubjectSession {
         let consumers = self.subjects.delivery().consumers();
         let view = consumers.describe_cursor(&Permit::node(cursor.clone())).await?;
         let leases = view.rules.consumer_leases().filter(|leases| !leases.is_unfinished());
-        let before_ms = leases.ok_or(StreamError::Refused(StreamRefusal::NoCursor))?.paused_until_ms;
+        let before_ms = leases.ok_or(StreamError::Refused(StreamRejection::NoCursor))?.paused_until_ms;
         if before_ms != until_ms {
             consumers.pause(&permit, view.generation, until_ms).await?;
             self.advise(Advisory { cursor, event: ConsumerEvent::Pause { until_ms } }).await;

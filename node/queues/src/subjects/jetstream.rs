@@ -1,5 +1,5 @@
 //! The configuration of a stream as JetStream's clients write it, and the rules that it stands for.
-//! Invariant: a field that is not honoured is refused by name, unless no message can be lost or misplaced by that.
+//! Invariant: a field that is not honoured is rejected by name, unless no message can be lost or misplaced by that.
 use std::collections::BTreeMap;
 
 use model::controller::topology::SubjectStream;
@@ -18,7 +18,7 @@ pub const NANOS_PER_MS: i64 = 1_000_000;
 const NANOS_PER_SECOND: i64 = 1_000 * NANOS_PER_MS;
 
 /// Clients set `allow_atomic` and `allow_batched` unasked. Those are dropped, and each message that needs one is
-/// refused.
+/// rejected.
 const NOT_SUPPORTED: [&str; 10] = [
     "allow_msg_counter",
     "allow_msg_schedules",

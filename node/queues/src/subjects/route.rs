@@ -152,7 +152,7 @@ impl Subjects {
         there.any(|members| members.logins.get(&node).is_none_or(|logins| logins.iter().any(may_get)))
     }
 
-    /// Lists a message that a closed cluster withholds, since the subscriber hears of no refusal.
+    /// Lists a message that a closed cluster withholds, since the subscriber hears of no rejection.
     fn is_given(&self, local: &Local, envelope: &Envelope<'_>, mode: Authorization) -> bool {
         let is_given = self.may_read(local, envelope.vhost, envelope.to);
         if !is_given || mode == Authorization::Watch {

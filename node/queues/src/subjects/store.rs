@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::stream::{
-    Condition, IdRefusal, KeyEnd, Replaces, StreamLimits, StreamRefusal, Ttl, UnmetCondition, WantedId,
+    Condition, IdRejection, KeyEnd, Replaces, StreamLimits, StreamRejection, Ttl, UnmetCondition, WantedId,
 };
 use model::subject;
 use node_base::message::MESSAGE_TTL;
@@ -56,7 +56,7 @@ fn raised_ttl_ms(ttl: Option<Ttl>, limits: &StreamLimits) -> Option<i64> {
 }
 
 fn unmet<T>(why: UnmetCondition) -> Result<T, StreamError> {
-    Err(StreamRefusal::Id(IdRefusal::Unmet(why)).into())
+    Err(StreamRejection::Id(IdRejection::Unmet(why)).into())
 }
 
 impl SubjectSession {
@@ -103,7 +103,7 @@ impl SubjectSession {
             let subject = str::from_utf8(&subject).unwrap_or_default();
             let message = Message { subject, reply: "", headers: &headers, payload: &payload };
             let stored = match if let Some(first) = first { first.await } else { unmet(UnmetCondition::Unchecked) } {
-                Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Unchecked)))) => {
+                Err(StreamError::Refused(StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Unchecked)))) => {
                     self.store_checked(&stream, message, &storing, condition).await?
                 }
                 stored => stored?,
@@ -147,12 +147,13 @@ impl SubjectSession {
                 (None, _) => Condition { expected_offset: Some(checked), ..condition },
             };
             match self.append_message(stream, message, storing, condition)?.await {
-                Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(
+                Err(StreamError::Refused(StreamRejection::Id(IdRejection::Unmet(
                     UnmetCondition::Unchecked | UnmetCondition::Unexpected(_),
                 )))) => {}
                 // The leader made the message depend on an earlier publish, which was rejected.
-                Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::WrongLastMessageId))))
-                    if storing.last_id.is_none() => {}
+                Err(StreamError::Refused(StreamRejection::Id(IdRejection::Unmet(
+                    UnmetCondition::WrongLastMessageId,
+                )))) if storing.last_id.is_none() => {}
                 outcome => return outcome,
             }
         }
@@ -171,7 +172,7 @@ impl SubjectSession {
     ) -> Outcome {
         if storing.id.is_some() {
             match self.append_message(stream, message, storing, condition.unsatisfiable())?.await {
-                Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Unexpected(_))))) => {}
+                Err(StreamError::Refused(StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Unexpected(_))))) => {}
                 outcome => return outcome,
             }
         }
@@ -221,7 +222,7 @@ impl SubjectSession {
         let appended = streams.append_without_quota(stream, &entry, storing.is_unacknowledged)?;
         let appended = appended.map(move |appended| match appended {
             Ok(position) => Ok(Stored { offset: position.offset, is_duplicate: false }),
-            Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Duplicate(offset))))) => {
+            Err(StreamError::Refused(StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Duplicate(offset))))) => {
                 Ok(Stored { offset, is_duplicate: has_id })
             }
             Err(error) => Err(error),

@@ -4,7 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::config::REDIS_VALUE;
-use model::stream::{DeletePolicy, Id, IdRefusal, StreamRefusal, WantedId};
+use model::stream::{DeletePolicy, Id, IdRejection, StreamRejection, WantedId};
 use node_cluster::access::{Delete, Describe, Permit, Write};
 use node_delivery::{NewEntry, StreamCounters, StreamError, StreamHandle, TrimRequest, TrimStrategy};
 use tokio::sync::oneshot;
@@ -72,7 +72,7 @@ impl Trimming {
     }
 }
 
-/// Fires once the XADDs that a connection has begun are all stored or refused; closes if an outcome is unknown.
+/// Fires once the XADDs that a connection has begun are all stored or rejected; closes if an outcome is unknown.
 pub type EarlierAdds = Option<oneshot::Receiver<()>>;
 
 /// An XADD.
@@ -138,7 +138,7 @@ impl<'a> Add<'a> {
         let policy = self.trimming.policy.unwrap_or_default();
         let streams = client.delivery().streams();
         let trim = match self.trimming.trim(client.shared.block_entries()) {
-            // The trim comes after the append, too late to refuse the command.
+            // The trim comes after the append, too late to reject the command.
             Some(trim) => {
                 streams.check_trim(stream, policy)?;
                 Some((client.also(Delete, stream)?, trim))
@@ -265,7 +265,9 @@ pub async fn set_id(client: &Client, mut words: Words<'_>) -> Result<Reply> {
         return Err(Failure::err("The entries_added specified in XSETID is smaller than the target stream length"));
     }
     match streams.set_last(&stream, last).await {
-        Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::NotGreater))) => smaller("the target stream top item"),
+        Err(StreamError::Refused(StreamRejection::Id(IdRejection::NotGreater))) => {
+            smaller("the target stream top item")
+        }
         set => Ok(set.map(|()| Reply::OK)?),
     }
 }

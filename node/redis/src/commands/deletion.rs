@@ -70,11 +70,11 @@ impl Permits {
     /// Takes the key and the group.
     pub fn of(client: &Client, words: &mut Words<'_>) -> Result<Self> {
         let key = words.name()?;
-        // A missing right is refused whether the key exists or not.
+        // A missing right is rejected whether the key exists or not.
         client.find(Read, key)?;
         let stream = client.stream(Delete, key)?;
         let cursor = client.access().authorize(&client.caller(), Read, stream.cursor(words.name()?))?;
-        // The pipeline must know of a refusal before it lets a later change of the transaction run.
+        // The pipeline must know of a rejection before it lets a later change of the transaction run.
         client.delivery().streams().check_kind(&stream, LogOperation::RedisTrim)?;
         Ok(Self { stream, cursor })
     }

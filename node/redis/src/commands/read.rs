@@ -252,7 +252,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Makes sure that a group of several keys takes from none of them if it is refused for one.
+    /// Makes sure that a group of several keys takes from none of them if it is rejected for one.
     async fn check(self, keys: &[&str]) -> Result<()> {
         let Some(member) = self.options.member.filter(|_| keys.len() > 1) else { return Ok(()) };
         for some in keys.chunks(AT_ONCE) {
@@ -406,7 +406,7 @@ impl<'a> Reader<'a> {
             }
 
             let page = match self.take_new(&cursor, take, &waiter).await {
-                // A full group refuses new entries, and drains by its claims.
+                // A full group rejects new entries, and drains by its claims.
                 Err(Failure::Denied(_)) if !claim.messages.is_empty() => {
                     return Ok(Found::Claimed(cursor, claim.messages));
                 }

@@ -66,7 +66,7 @@ fn sections(client: &Client) -> Vec<(&'static str, Vec<String>)> {
         ("Replication", vec!["role:master".to_owned(), "connected_slaves:0".to_owned()]),
         ("Commandstats", commands.iter().map(|(name, calls)| calls_line(name, *calls)).collect()),
         ("Errorstats", errors.iter().map(|(code, count)| format!("errorstat_{code}:count={count}")).collect()),
-        // Cluster clients refuse a server without this.
+        // Cluster clients reject a server without this.
         ("Cluster", vec!["cluster_enabled:1".to_owned()]),
     ]
 }

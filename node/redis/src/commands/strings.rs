@@ -84,7 +84,7 @@ fn set_reply(verb: Verb, is_set: bool) -> Reply {
     }
 }
 
-/// Sends a SET on its way, unless it must run alone: to read first, to make the strings' log, or to be refused.
+/// Sends a SET on its way, unless it must run alone: to read first, to make the strings' log, or to be rejected.
 pub fn begin_set(client: &Client, verb: Verb, words: Words<'_>) -> Option<BoxFuture<'static, Result<Reply>>> {
     let new = parse(verb, words, client.shared.clock().wall_ms()).ok()?;
     let setting = client.keys().begin_set(&client.caller(), &new).ok()??;

@@ -2,7 +2,7 @@
 //! Owns the replica's entry in the router. Bounded by the node's append budget, which is taken before proposing.
 //! Appends stay in the inbox while the disk's queue is full.
 //! Invariant: jobs are proposed in the order of the inbox; every job is answered, whatever happens.
-//! No proposal is made until Raft has accepted the previous one, or its jobs have been refused.
+//! No proposal is made until Raft has accepted the previous one, or its jobs have been rejected.
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use node_base::router::partition::Placement;
 use node_base::router::shard::ShardHandle;
 use node_base::router::{AppendJob, Inbox, LocalPartition, Refused, Router};
 use node_base::tasks::Panicked;
-use node_cluster::log::entries::{answer, pack, refuse_overtaking, time_for};
+use node_cluster::log::entries::{answer, pack, reject_overtaking, time_for};
 use node_cluster::log::linger::{Linger, LingerLimits};
 use node_cluster::log::retention;
 use node_groups::coordinator::Coordinator;
@@ -114,7 +114,7 @@ pub struct State {
     waking: bool,
     /// How many proposals this actor has made.
     proposals: u64,
-    /// Raft may still refuse the latest proposal; appends wait.
+    /// Raft may still reject the latest proposal; appends wait.
     awaits_acceptance: bool,
     /// Since when appends have found no quorum, in this term.
     without_quorum: Option<Instant>,
@@ -188,7 +188,7 @@ impl Actor for Partition {
             }
             Message::Decided { number, bytes, took, waiting } => {
                 if number == state.proposals && std::mem::take(&mut state.awaits_acceptance) {
-                    // The queued appends would overtake the refused ones.
+                    // The queued appends would overtake the rejected ones.
                     self.redirect(state);
                 }
                 state.linger.decided(bytes, took, waiting, Instant::now());
@@ -305,20 +305,20 @@ impl Partition {
     fn leave(&self, state: &mut State, why: &str) {
         state.watches.abort_all();
         self.context.router.remove(state.local.group());
-        self.refuse(&Refused::Stopped(why.to_owned()));
+        self.reject(&Refused::Stopped(why.to_owned()));
     }
 
-    /// Refuses every append in the inbox.
-    fn refuse(&self, why: &Refused) {
+    /// Rejects every append in the inbox.
+    fn reject(&self, why: &Refused) {
         for job in self.inbox.drain() {
             let _gone = job.reply.send(Err(why.clone()));
         }
     }
 
-    /// Refuses every append in the inbox, so that its sender looks for the leader and retries.
+    /// Rejects every append in the inbox, so that its sender looks for the leader and retries.
     fn redirect(&self, state: &State) {
         let role = state.local.role();
-        self.refuse(&Refused::NotLeader(role.leader.filter(|_| !role.is_leader)));
+        self.reject(&Refused::NotLeader(role.leader.filter(|_| !role.is_leader)));
     }
 
     /// Wakes a sleeping group if appends are queued. They stay queued until the leader has a lease.
@@ -348,8 +348,8 @@ impl Partition {
         state.local.pulse();
     }
 
-    /// Keeps the queued appends while this replica may still lead, and refuses them otherwise. A producer would send a
-    /// refused batch again behind later ones.
+    /// Keeps the queued appends while this replica may still lead, and rejects them otherwise. A producer would send a
+    /// rejected batch again behind later ones.
     fn hold(&self, myself: &ActorRef<Message>, state: &mut State) {
         if self.inbox.is_empty() {
             return;
@@ -458,7 +458,7 @@ impl Partition {
                 }
                 continue;
             }
-            let jobs = refuse_overtaking(jobs);
+            let jobs = reject_overtaking(jobs);
             if !jobs.is_empty() {
                 self.submit(myself, state, jobs, role.term, permit);
             }

@@ -38,7 +38,7 @@ struct Faults {
     hanging_packs: u32,
     /// So many of the next packs take 25 seconds.
     slow_packs: u32,
-    /// How many packs were refused, while the place is full.
+    /// How many packs were rejected, while the place is full.
     refused_packs: Option<u32>,
     read_delay: Duration,
     forbids_deleting: bool,

@@ -19,7 +19,7 @@ use crate::actors::Tree;
 /// The delay between attempts to register this node.
 const REGISTER_RETRY: Duration = Duration::from_millis(200);
 
-/// Puts the actors into `tree` once they run. Fails the node if the store fails, a peer refuses the data folder for
+/// Puts the actors into `tree` once they run. Fails the node if the store fails, a peer rejects the data folder for
 /// good, or the node cannot join.
 pub(super) async fn live(parts: Parts, tree: Arc<Mutex<Option<Tree>>>, stop: Stop, report: oneshot::Sender<Error>) {
     let error = tokio::select! {
@@ -90,9 +90,9 @@ async fn register(parts: &Parts, roster: &Roster) {
         }
         sleep(REGISTER_RETRY).await;
     };
-    if let Outcome::Node(Err(refusal)) = reply.outcome {
-        tracing::error!(%refusal, "the controller rejected this node's registration");
-        membership.send_replace(Membership::Refused(refusal.to_string()));
+    if let Outcome::Node(Err(rejection)) = reply.outcome {
+        tracing::error!(refusal = %rejection, "the controller rejected this node's registration");
+        membership.send_replace(Membership::Refused(rejection.to_string()));
         return;
     }
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::{Command, CreatePartitions, MorePartitions, NewTopic};
-use model::mirror::{MirrorChange, MirrorPhase, MirrorRefusal};
+use model::mirror::{MirrorChange, MirrorPhase, MirrorRejection};
 use model::{PartitionIndex, TopicId};
 use node_base::PartitionRef;
 use node_base::platform::Clock;
@@ -196,7 +196,7 @@ async fn an_older_run_another_source_and_a_stale_note_change_nothing() {
     assert_refused(handles, start("kafka://ann:secret@old:9092", "one"), "credentials").await;
     assert!(matches!(change(handles, "a", MirrorChange::Release).await, Err(MirrorError::Unsupported(_))));
     let late = step(handles, "a", 0, MirrorStep::Append { epoch: older, from: END, to: END + 1, batches: Vec::new() });
-    assert_eq!(late.await, Err(MirrorError::Refused(MirrorRefusal::Fenced { epoch: before.epoch })));
+    assert_eq!(late.await, Err(MirrorError::Refused(MirrorRejection::Fenced { epoch: before.epoch })));
 
     let notes = vec![NoteChange::set("x", Some("1".to_owned())), NoteChange::swap("y", Some("1".to_owned()), None)];
     let stale = ProgressRequest { notes, ..ProgressRequest::default() };

@@ -61,8 +61,8 @@ async fn members_follow_a_later_topic_and_expire_by_the_session_of_their_share_g
     let record = ShareChange::RecordTopic(ReadTopic { id: TOPIC, partitions: 4 });
     let recorded = handles.groups.change_share_group(GROUP, record).await.unwrap();
     assert_eq!(handles.groups.share_group(GROUP).await, Ok(Some(recorded)));
-    let refusal = ShareGroupError::Coordinator(CoordinatorError::Refused(Code::NonEmptyGroup));
-    assert_eq!(handles.groups.change_share_group(GROUP, ShareChange::ForgetTopic(TOPIC)).await, Err(refusal));
+    let rejection = ShareGroupError::Coordinator(CoordinatorError::Refused(Code::NonEmptyGroup));
+    assert_eq!(handles.groups.change_share_group(GROUP, ShareChange::ForgetTopic(TOPIC)).await, Err(rejection));
 }
 
 #[tokio::test(start_paused = true)]

@@ -324,8 +324,8 @@ async fn a_fetch_adopts_no_other_cursor_and_reads_no_internal_topic() {
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
 
     let shard = PartitionRef { topic: scene.handles.image().shard_of(GROUP).unwrap().0, ..JOBS };
-    let refusal = respond(&session, fetched(shard)).await.acquired.unwrap_err();
-    assert_eq!(refusal.to_string(), "topic __consumer_offsets is internal, so no share group can read it");
+    let rejection = respond(&session, fetched(shard)).await.acquired.unwrap_err();
+    assert_eq!(rejection.to_string(), "topic __consumer_offsets is internal, so no share group can read it");
     scene.node.stop().await;
 }
 

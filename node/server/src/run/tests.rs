@@ -287,7 +287,7 @@ async fn a_resend_to_a_queue_is_stored_once_or_fails_however_far_back_and_late_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_refuses_a_publish_that_was_sent_to_another_term() {
+async fn a_leader_rejects_a_publish_that_was_sent_to_another_term() {
     let node = start().await;
     timeout(WAIT_TIMEOUT, use_until_it_serves(node.handles())).await.unwrap();
     node.handles().queues.streams().create(&Caller::owner(), "events").await.unwrap();

@@ -183,7 +183,7 @@ async fn a_batch_that_waits_behind_a_refused_one_is_to_be_sent_again() {
     let node = serving(SimDisk::new(1)).await;
     let client = Client::new(&node, false).await;
     let again = Err(TransactionError::Unverified);
-    // The first refusal is final. The batch behind it is to be sent again.
+    // The first rejection is final. The batch behind it is to be sent again.
     let [_, second] = [0, 1].map(|sequence| client.send(ID, 0, sequence));
     assert_eq!(second.await, again);
 

@@ -7,7 +7,7 @@ use model::controller::Image;
 use model::controller::migrations::{CheckedTopic, MigrationChange, MigrationCommand};
 use model::controller::topology::LogKind;
 use model::limits::NAME_BYTES_MAX;
-use model::mirror::MirrorRefusal;
+use model::mirror::MirrorRejection;
 use node_cluster::Cluster;
 use node_cluster::access::Caller;
 
@@ -55,7 +55,7 @@ pub async fn change(
     Ok(find(&action.image, name).ok().map(Arc::unwrap_or_clone))
 }
 
-fn refuse<T>(reason: impl Into<String>) -> Result<T> {
+fn reject<T>(reason: impl Into<String>) -> Result<T> {
     Err(MigrationError::Refused(reason.into()))
 }
 
@@ -63,12 +63,12 @@ impl Action<'_> {
     async fn start(&mut self, source: MigrationSource) -> Result {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte);
         if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_allowed) {
-            return refuse(format!(
+            return reject(format!(
                 "a migration's name must have 1 to {NAME_BYTES_MAX} letters, digits or any of ._:-"
             ));
         }
         if source.url.contains(['@', '?']) || source.url.contains(char::is_control) {
-            return refuse("the URL of the source must not contain credentials, a query or control characters");
+            return reject("the URL of the source must not contain credentials, a query or control characters");
         }
         let audited = format!("start from {}", source.url);
         let epoch = self.record(MigrationChange::Start(source), audited).await?;
@@ -85,12 +85,12 @@ impl Action<'_> {
         let names = Vec::from_iter(joining.iter().map(|topic| topic.name.clone()));
         let mut new = Topics::new();
         for JoiningTopic { name, side } in joining {
-            let Some(topic) = self.image.topic(&name) else { return refuse(format!("topic {name} does not exist")) };
+            let Some(topic) = self.image.topic(&name) else { return reject(format!("topic {name} does not exist")) };
             if topic.is_internal() || self.image.kind_of(topic) == LogKind::Queue {
-                return refuse(format!("{name} is a queue or an internal topic, which cannot be mirrored"));
+                return reject(format!("{name} is a queue or an internal topic, which cannot be mirrored"));
             }
             if !matches!(side, Side::Source | Side::Flotilla) {
-                return refuse(format!("topic {name} cannot join a migration with the side '{side}'"));
+                return reject(format!("topic {name} cannot join a migration with the side '{side}'"));
             }
             if migration.topics.get(&name).is_none_or(|known| known.id != topic.id) {
                 let was_writable = side == Side::Flotilla;
@@ -103,7 +103,7 @@ impl Action<'_> {
 
         for partition in partitions::read(self.cluster, &self.image, &new).await? {
             if partition.topic.side == Side::Source && partition.status.end > 0 {
-                return Err(partition.refuse(MirrorRefusal::Used));
+                return Err(partition.reject(MirrorRejection::Used));
             }
         }
         if !new.is_empty() {
@@ -115,12 +115,12 @@ impl Action<'_> {
 
     async fn decide(&mut self, names: &[String], groups: Vec<String>, side: Side, copies_back: bool) -> Result {
         if side == Side::Released {
-            return refuse("only `flotilla migrate finish` releases a topic");
+            return reject("only `flotilla migrate finish` releases a topic");
         }
         let topics = self.topics(Some(names))?;
         let exists = |name: &String| topics.get(name).is_some_and(|topic| self.image.topic_by_id(topic.id).is_some());
         if let Some(name) = names.iter().find(|name| !exists(name)) {
-            return refuse(format!("topic {name} is not part of the migration {}, or was deleted", self.name));
+            return reject(format!("topic {name} is not part of the migration {}, or was deleted", self.name));
         }
 
         // The checks below rely on the previous decision being complete.
@@ -131,7 +131,7 @@ impl Action<'_> {
             let verified = partition.status.mirror.map_or(0, |mirror| mirror.verified).max(partition.status.start);
             match (partition.topic.side, side) {
                 (Side::Source, Side::Flotilla) if verified < partition.status.end => {
-                    return Err(partition.refuse(format!("the records from offset {verified} on are not verified")));
+                    return Err(partition.reject(format!("the records from offset {verified} on are not verified")));
                 }
                 (Side::Returning, Side::Returned) => partition.check_returned()?,
                 _ => {}
@@ -147,7 +147,7 @@ impl Action<'_> {
     async fn abort(&mut self, names: Option<&[String]>) -> Result {
         let topics = self.topics(names)?;
         if let Some(name) = self.first_on(&topics, &[Side::Flotilla, Side::Returning, Side::Released]) {
-            return refuse(format!(
+            return reject(format!(
                 "topic {name} was writable in Flotilla, and may have records that the source lacks: complete \
                  `flotilla migrate rollback` first, or keep the topic with `flotilla migrate finish`"
             ));
@@ -155,7 +155,7 @@ impl Action<'_> {
         let migration = find(&self.image, self.name)?;
         let moved = migration.groups.iter().find(|(_, side)| matches!(side, Side::Flotilla | Side::Returning));
         if let Some((group, _)) = moved.filter(|_| names.is_none() && !topics.is_empty()) {
-            return refuse(format!(
+            return reject(format!(
                 "group {group} consumes in Flotilla: run `flotilla migrate rollback --group {group}` first"
             ));
         }
@@ -172,7 +172,7 @@ impl Action<'_> {
         let topics = self.topics(None)?;
         let read_only = self.first_on(&topics, &[Side::Source, Side::Returning, Side::Returned]);
         if let Some(name) = read_only.filter(|_| !force) {
-            return refuse(format!(
+            return reject(format!(
                 "topic {name} is read-only in Flotilla: move it with `flotilla migrate cutover`, or delete it with \
                  `flotilla migrate abort`"
             ));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::PartitionIndex;
 use model::controller::Image;
-use model::mirror::{MirrorChange, MirrorPhase, MirrorRefusal};
+use model::mirror::{MirrorChange, MirrorPhase, MirrorRejection};
 use node_base::{Base, PartitionRef};
 use node_delivery::mirrors::{self, MirrorError, MirrorStatus, MirrorStep};
 use tokio::time::{Instant, sleep};
@@ -62,7 +62,7 @@ pub(super) async fn align(base: &Base, image: &Image, run_epoch: u64, topics: &T
 }
 
 impl Partition<'_> {
-    pub fn refuse(&self, reason: impl std::fmt::Display) -> MigrationError {
+    pub fn reject(&self, reason: impl std::fmt::Display) -> MigrationError {
         MigrationError::Refused(format!("partition {} of {}: {reason}", self.index, self.name))
     }
 
@@ -70,14 +70,14 @@ impl Partition<'_> {
     pub fn check_returned(&self) -> Result<(), MigrationError> {
         let MirrorStatus { mirror, end, last_stable, .. } = self.status;
         let Some(mirror) = mirror.filter(|mirror| mirror.is_read_only()) else {
-            return Err(self.refuse("clients can still write to the log"));
+            return Err(self.reject("clients can still write to the log"));
         };
         let Some(opened_at) = mirror.opened_at else { return Ok(()) };
 
         let from = mirror.copied_back.unwrap_or(opened_at).min(last_stable);
         if from < end {
             let reason = format!("the records from offset {from} on have not been copied back to the source");
-            return Err(self.refuse(reason));
+            return Err(self.reject(reason));
         }
         Ok(())
     }
@@ -93,13 +93,13 @@ impl Partition<'_> {
                 MirrorError::Unavailable(_) | MirrorError::UnknownPartition if Instant::now() < self.deadline => {
                     sleep(RETRY_DELAY).await;
                 }
-                // The refusals mean that another step came between the status and this change.
+                // The rejections mean that another step came between the status and this change.
                 MirrorError::Unavailable(_)
                 | MirrorError::UnknownPartition
-                | MirrorError::Refused(MirrorRefusal::Fenced { .. } | MirrorRefusal::WrongEnd { .. }) => {
-                    return Err(MigrationError::Unavailable(self.refuse(error).to_string()));
+                | MirrorError::Refused(MirrorRejection::Fenced { .. } | MirrorRejection::WrongEnd { .. }) => {
+                    return Err(MigrationError::Unavailable(self.reject(error).to_string()));
                 }
-                _ => return Err(self.refuse(error)),
+                _ => return Err(self.reject(error)),
             }
         };
         Ok(())

@@ -18,7 +18,7 @@ use super::finding::{Finding, MigrationNotice};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A rejected write stays a finding for this long.
-const REFUSAL_SHOWN_MS: i64 = 10 * 60 * 1_000;
+const REJECTION_SHOWN_MS: i64 = 10 * 60 * 1_000;
 const REFUSING_TOPICS_MAX: usize = 100;
 
 /// Sends no request in a cluster without migrations.
@@ -43,7 +43,7 @@ pub fn migrations_here(base: &Base) -> MigrationTotals {
     let mut totals = MigrationTotals::new();
     for (name, migration) in &image.settings.sections.migrations {
         let total = totals.entry(name.clone()).or_default();
-        let recent_ms = base.clock().wall_ms() - REFUSAL_SHOWN_MS;
+        let recent_ms = base.clock().wall_ms() - REJECTION_SHOWN_MS;
         for topic in migration.topics.values().filter_map(|topic| image.topic_by_id(topic.id)) {
             let locals = topic.partitions.iter().filter_map(|partition| base.router.local(partition.group));
             let led = locals.filter(|local| local.role().is_leader);

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use model::controller::recovery::{ForcedReplica, NodeSurvey, StoredReplica};
 use model::named::{Named, Report};
 use model::{GroupId, NodeId};
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::router::Liveness;
 use node_base::rpc::backups::Frames;
 use node_base::rpc::peer_requests::PeerResponse;

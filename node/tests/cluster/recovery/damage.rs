@@ -53,7 +53,7 @@ async fn a_damaged_last_copy_is_deleted_only_if_the_operator_says_so() {
     let plan = v1.expect(200, RECOVER, &json!({ "lost": [3], "dry_run": true })).await;
     assert_eq!((&plan["logs"][0]["outcome"], &plan["logs"][0]["discarded"]), (&json!("empty"), &json!([1])));
     let request = json!({ "lost": [3], "allow_empty": true });
-    v1.refuses(409, RECOVER, &request, "may hold the last copy of some records of orders-0").await;
+    v1.rejects(409, RECOVER, &request, "may hold the last copy of some records of orders-0").await;
     assert_eq!(disk.durable_last(group), Some(last));
 
     scene.recover(2, json!({ "lost": [3], "allow_empty": true, "discard_damaged": true })).await;
@@ -91,7 +91,7 @@ async fn a_replica_that_cannot_be_forced_does_not_keep_other_partitions_offline(
     let group = scene.nodes[&1].handles().image().topic("damaged").unwrap().partitions[0].group;
     eventually("the state is unreadable", || scene.world.disks[&1].add_bad_sector_in_rows(group, RowKind::State)).await;
 
-    scene.v1(2).await.refuses(503, RECOVER, &json!({ "lost": [3] }), "damaged-0").await;
+    scene.v1(2).await.rejects(503, RECOVER, &json!({ "lost": [3] }), "damaged-0").await;
     append(&scene.handles(), other, "after").await;
     scene.end().await;
 }

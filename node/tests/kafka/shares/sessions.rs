@@ -21,9 +21,9 @@ async fn both_apis_count_the_epoch_of_a_session() {
     let mut queue = Queue::start(1, &[EARLIEST]).await;
     queue.write(0, 2).await;
     let mut ann = queue.join("ann").await;
-    for (epoch, refusal) in [(1, ShareSessionNotFound), (-1, ShareSessionNotFound), (0, InvalidShareSessionEpoch)] {
+    for (epoch, rejection) in [(1, ShareSessionNotFound), (-1, ShareSessionNotFound), (0, InvalidShareSessionEpoch)] {
         ann.epoch = epoch;
-        assert_eq!(ann.acknowledge(0..1, &[ACCEPT]).await, refusal, "epoch {epoch}");
+        assert_eq!(ann.acknowledge(0..1, &[ACCEPT]).await, rejection, "epoch {epoch}");
     }
     ann.epoch = 0;
     let request = ann.request_with(0..1, ACCEPT);

@@ -430,7 +430,7 @@ fn setting_of(number: u16, setting: &str) -> String {
         let first = port.trim().parse::<u16>().ok().filter(|port| *port != 0)?;
         Some(format!("{start}:{}", u32::from(first) + u32::from(number) - 1))
     };
-    // The node words the refusal of an item that is no address.
+    // The node words the rejection of an item that is no address.
     let items: Vec<String> = list.split(',').map(|item| shifted(item).unwrap_or_else(|| item.to_owned())).collect();
     format!("{key}={}", items.join(","))
 }

@@ -33,7 +33,7 @@ fn set_last_id(last: Id, checked: i64) -> Command {
     Command::SetHead { head: Head { last, last_removed: Id { ms: 5, seq: 1 }, added_before: 40 }, checked }
 }
 
-/// A queue's log numbers its records, and refuses what only a stream with a topic of its own takes.
+/// A queue's log numbers its records, and rejects what only a stream with a topic of its own takes.
 pub(super) fn shared_topic(log: &mut Log<'_>) {
     let open = cursor::Batch(vec![CursorCommand::Open { cursor: 0, config: ackset::Config::default() }]);
     log.apply(Payload::command(Tag::CursorBatch, log.now_ms, codec::encode(&open)));

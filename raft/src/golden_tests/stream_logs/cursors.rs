@@ -248,7 +248,7 @@ pub(super) fn cursor_count(log: &mut Log<'_>) {
     log.commands((0..1_024).map(|number| open(&format!("c{number}"), 1, Rules::default())));
 }
 
-/// Large rules nearly fill a cursor. The first refused take then shows how apply counts memory.
+/// Large rules nearly fill a cursor. The first rejected take then shows how apply counts memory.
 pub(super) fn cursor_memory(log: &mut Log<'_>) {
     let with_times = |count: usize| leased(2, Leases { ack_wait_ms: vec![1; count], ..short_leases() });
     log.produce(1_000);

@@ -62,7 +62,7 @@ pub(super) fn bucket(log: &mut Log<'_>) {
 }
 
 /// Steps that come before the migration begins, in the wrong phase, from an older run, or at the wrong offset.
-pub(super) fn refusals(log: &mut Log<'_>) {
+pub(super) fn rejections(log: &mut Log<'_>) {
     change(log, 2, MirrorChange::Freeze);
     place(log, 2, 0, &[]);
     change(log, 2, MirrorChange::Begin);

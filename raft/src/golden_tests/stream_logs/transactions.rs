@@ -35,7 +35,7 @@ fn send(log: &mut Log<'_>, sent: &[Sent]) {
     log.apply(Payload::append_queue(log.now_ms, Flags::KAFKA, batches, &metas));
 }
 
-/// Both outcomes, each refusal, and steps that come late or again.
+/// Both outcomes, each rejection, and steps that come late or again.
 pub(super) fn steps(log: &mut Log<'_>) {
     send(log, &[batch(7, 0, 0, None), batch(7, 0, 0, Some(300)), batch(7, 0, 1, None), batch(8, 2, 40, Some(301))]);
     let mut plain = batch(7, 1, 0, None);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use futures::FutureExt;
 use model::PartitionIndex;
-use model::mirror::{MirrorChange, MirrorRefusal};
+use model::mirror::{MirrorChange, MirrorRejection};
 use node_base::PartitionRef;
 use node_cluster::access::Caller;
 use node_delivery::mirrors::{self, MirrorError, MirrorStatus, MirrorStep};
@@ -90,7 +90,7 @@ impl Migrator {
             match self.calls.ask(STEP_TIMEOUT, move |handles| send_step(handles, log, step).boxed()).await {
                 Some(Ok(status)) => return Ok(status),
                 // A start has raised the epoch, and its response is late or lost.
-                Some(Err(MirrorError::Refused(MirrorRefusal::Fenced { epoch }))) => self.epoch.set(epoch),
+                Some(Err(MirrorError::Refused(MirrorRejection::Fenced { epoch }))) => self.epoch.set(epoch),
                 Some(Err(error @ (MirrorError::Refused(_) | MirrorError::InvalidBatch { .. }))) => {
                     bail!("{log} rejects a valid step: {error}")
                 }

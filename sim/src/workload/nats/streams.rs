@@ -1,6 +1,6 @@
 //! The clients of the streams. A publisher sends each message with its `Nats-Msg-Id` until it has a PubAck or the
 //! stream is full, and then sometimes once more. A worker pulls, and waits for the confirmation of each
-//! acknowledgement; before healing it also refuses messages, or vanishes with them.
+//! acknowledgement; before healing it also rejects messages, or vanishes with them.
 
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ pub async fn run(seed: u64, history: SharedHistory) {
 
 async fn play(mut client: Client) {
     for (stream, age_max) in [(TIMED, Duration::ZERO), (LASTING, SECOND)] {
-        // Below storage level 5, markers are refused, where `allow_msg_ttl` alone would be dropped.
+        // Below storage level 5, markers are rejected, where `allow_msg_ttl` alone would be dropped.
         let config = json!({
             "subjects": [format!("{stream}.*")], "max_age": age_max.as_nanos(),
             "subject_delete_marker_ttl": SECOND.as_nanos(),

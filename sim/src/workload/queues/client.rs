@@ -30,7 +30,7 @@ const CHANNEL: u16 = 1;
 const ACCESS_REFUSED: u16 = 403;
 const NOT_ALLOWED: u16 = 530;
 
-/// The server has closed the channel or refused the virtual host, because the user lacks a right.
+/// The server has closed the channel or rejected the virtual host, because the user lacks a right.
 #[derive(Debug)]
 pub struct Forbidden;
 
@@ -90,7 +90,7 @@ impl Connection {
         timeout(DEADLINE, Self::log_in(node, password)).await.context("connecting takes too long")?
     }
 
-    /// Like [`Self::open_as`], without a deadline. A final refusal is [`AccessError::WrongLogin`].
+    /// Like [`Self::open_as`], without a deadline. A final rejection is [`AccessError::WrongLogin`].
     pub async fn log_in(node: u32, password: Password) -> anyhow::Result<Self> {
         Self::connect(node, password, TableBuilder::default(), false).await
     }

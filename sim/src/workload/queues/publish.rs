@@ -118,7 +118,7 @@ impl Publisher {
         }
     }
 
-    /// Publishes all of `burst` and waits until each is confirmed or refused.
+    /// Publishes all of `burst` and waits until each is confirmed or rejected.
     async fn publish(&mut self, burst: Vec<Message>) -> anyhow::Result<()> {
         let mut burst = burst.into_iter();
         if let Err(error) = self.connect().await {

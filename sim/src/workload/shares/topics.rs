@@ -18,7 +18,7 @@ use crate::plan::{PHOTOS, SPOILED, heal_time};
 use crate::workload::client::Client;
 use crate::workload::produce::{PRODUCE_VERSION, outcome, request};
 use crate::workload::read::{FETCH_VERSION, fetch_request, fetched_partition};
-use crate::workload::transactions::session::{Content, Protocol, Refusal, Session, new_client};
+use crate::workload::transactions::session::{Content, Protocol, Rejection, Session, new_client};
 use crate::workload::{SharedHistory, now};
 
 const KEYS: u32 = 8;
@@ -94,7 +94,7 @@ pub async fn transact(history: SharedHistory, mut rng: SmallRng) {
     }
 }
 
-async fn upload(session: &mut Session, history: &SharedHistory, rng: &mut SmallRng) -> Result<(), Refusal> {
+async fn upload(session: &mut Session, history: &SharedHistory, rng: &mut SmallRng) -> Result<(), Rejection> {
     let is_aborted = rng.random_bool(0.4);
     let batch = Batch::new(0, is_aborted, rng);
     let base_offset = session.send(PHOTOS.name, &batch.contents).await?;

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::EndTxnRequest;
 
-use super::session::{Held, Protocol, Refusal, Session, TRANSACTION_TIMEOUT};
+use super::session::{Held, Protocol, Rejection, Session, TRANSACTION_TIMEOUT};
 use crate::history::transactions::{Proof, Record, RecordId};
 use crate::plan::heal_time;
 use crate::workload::{SharedHistory, now, produce};
@@ -133,7 +133,12 @@ impl Producer {
         }
     }
 
-    async fn play(&mut self, batches: &[Vec<RecordId>], offset: Option<i64>, ending: Ending) -> Result<bool, Refusal> {
+    async fn play(
+        &mut self,
+        batches: &[Vec<RecordId>],
+        offset: Option<i64>,
+        ending: Ending,
+    ) -> Result<bool, Rejection> {
         let number = batches[0][0].transaction;
         let early = match ending {
             Ending::Fenced => self.rng.random_range(1..=batches.len()),
@@ -178,13 +183,13 @@ impl Producer {
         Ok(false)
     }
 
-    async fn commit(&mut self, number: usize) -> Result<(), Refusal> {
+    async fn commit(&mut self, number: usize) -> Result<(), Rejection> {
         self.history.borrow_mut().groups.transactions.all[number].may_commit = Some(now());
         let has_sent_copy = self.hold_end(Outcome::Commit).await;
         let committed = self.session.end(Outcome::Commit).await;
         match &committed {
             Ok(()) => self.note_confirmed(number),
-            Err(refusal) if refusal.is_of_retry || has_sent_copy => self.count("transaction's outcome unknown"),
+            Err(rejection) if rejection.is_of_retry || has_sent_copy => self.count("transaction's outcome unknown"),
             Err(_) => self.history.borrow_mut().groups.transactions.all[number].may_commit = None,
         }
         committed
@@ -204,7 +209,7 @@ impl Producer {
         is_retry
     }
 
-    async fn abort_beside(&mut self, batches: &[Vec<RecordId>]) -> Result<(), Refusal> {
+    async fn abort_beside(&mut self, batches: &[Vec<RecordId>]) -> Result<(), Rejection> {
         let mut all_held = Vec::new();
         for batch in batches {
             all_held.extend(self.session.hold_batch(batch).await?);

@@ -1,5 +1,5 @@
 //! One instance of a transactional producer, on the wire. As real clients do, it repeats a request until it succeeds or
-//! is refused for good: after an error on the same connection, and after a timeout on a new one.
+//! is rejected for good: after an error on the same connection, and after a timeout on a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -71,7 +71,7 @@ enum Target {
 }
 
 /// An error after which the transaction cannot go on.
-pub struct Refusal {
+pub struct Rejection {
     /// Whether an earlier copy of the request may have taken effect.
     pub is_of_retry: bool,
     code: Option<ErrorCode>,
@@ -171,7 +171,7 @@ impl Session {
         self.added.clear();
     }
 
-    pub async fn write(&mut self, batch: &[RecordId]) -> Result<(), Refusal> {
+    pub async fn write(&mut self, batch: &[RecordId]) -> Result<(), Rejection> {
         let topic = self.add_partition(batch).await?;
         Box::pin(self.deliver_late_batch(topic)).await;
         if self.protocol == Protocol::V2 && self.producer.epoch == 0 && self.sequences.is_empty() {
@@ -186,7 +186,7 @@ impl Session {
     }
 
     /// Writes to the topic's first partition, which the first protocol must have added. Returns the first offset.
-    pub async fn send(&mut self, topic: &'static str, contents: &[Content]) -> Result<i64, Refusal> {
+    pub async fn send(&mut self, topic: &'static str, contents: &[Content]) -> Result<i64, Rejection> {
         let request = self.produce_request(topic, contents);
         let version = self.protocol.produce_version();
         let response = self.ask(Target::Leader(topic), version, &request, |of| produce::outcome(of).0).await?;
@@ -194,7 +194,7 @@ impl Session {
     }
 
     /// As [`Self::write`], but the batch has yet to arrive. `None` if no leader is known.
-    pub async fn hold_batch(&mut self, batch: &[RecordId]) -> Result<Option<Held<ProduceRequest>>, Refusal> {
+    pub async fn hold_batch(&mut self, batch: &[RecordId]) -> Result<Option<Held<ProduceRequest>>, Rejection> {
         let topic = self.add_partition(batch).await?;
         let contents = self.contents(batch);
         let request = self.produce_request(topic, &contents);
@@ -204,7 +204,7 @@ impl Session {
     }
 
     /// Sends a batch, ignores the response and takes back the sequence numbers. The transaction must then be aborted.
-    pub async fn abandon_batch(&mut self, batch: &[RecordId], is_late: bool) -> Result<(), Refusal> {
+    pub async fn abandon_batch(&mut self, batch: &[RecordId], is_late: bool) -> Result<(), Rejection> {
         let topic = self.add_partition(batch).await?;
         let sequences = self.sequences.clone();
         let held = self.hold_batch(batch).await?;
@@ -228,7 +228,7 @@ impl Session {
     }
 
     /// Returns the topic of the batch.
-    async fn add_partition(&mut self, batch: &[RecordId]) -> Result<&'static str, Refusal> {
+    async fn add_partition(&mut self, batch: &[RecordId]) -> Result<&'static str, Rejection> {
         let topic = self.history.borrow().groups.transactions.record(batch[0]).topic;
         if self.protocol == Protocol::V1 && self.added.insert(topic) {
             let request = self.add_request(topic);
@@ -252,7 +252,7 @@ impl Session {
     }
 
     /// Reconnects and, like librdkafka, aborts without retrying an AddPartitionsToTxn that was lost or rejected.
-    pub async fn abort_after_failed_add(&mut self, is_lost: bool) -> Result<(), Refusal> {
+    pub async fn abort_after_failed_add(&mut self, is_lost: bool) -> Result<(), Rejection> {
         self.client = new_client();
         if !is_lost {
             let request = self.add_request(ORDERS);
@@ -260,7 +260,7 @@ impl Session {
         }
 
         let aborted = self.end(Outcome::Abort).await;
-        if aborted.as_ref().is_err_and(|refusal| refusal.code == Some(ErrorCode::InvalidTxnState)) {
+        if aborted.as_ref().is_err_and(|rejection| rejection.code == Some(ErrorCode::InvalidTxnState)) {
             let words = format!("L13 TransactionsEnd: an abort of {} gets a fatal error", self.id.as_str());
             self.history.borrow_mut().violate(now(), words);
         }
@@ -304,7 +304,7 @@ impl Session {
     }
 
     /// Adds the copier's offset to the transaction. The copier is no member of its group.
-    pub async fn send_offset(&mut self, committed_offset: i64) -> Result<(), Refusal> {
+    pub async fn send_offset(&mut self, committed_offset: i64) -> Result<(), Rejection> {
         let ProducerEpoch { id: producer_id, epoch: producer_epoch } = self.producer;
         if self.protocol == Protocol::V1 {
             let request = AddOffsetsToTxnRequest {
@@ -345,7 +345,7 @@ impl Session {
         }
     }
 
-    pub async fn end(&mut self, outcome: Outcome) -> Result<(), Refusal> {
+    pub async fn end(&mut self, outcome: Outcome) -> Result<(), Rejection> {
         let request = self.end_request(outcome);
         let version = self.protocol.commit_version();
         let response = self.ask(Target::Coordinator, version, &request, |response| response.error_code).await?;
@@ -379,7 +379,7 @@ impl Session {
         version: i16,
         request: &T,
         code: impl Fn(&T::Response) -> i16,
-    ) -> Result<T::Response, Refusal> {
+    ) -> Result<T::Response, Rejection> {
         use ErrorCode::{InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState, ProducerFenced};
         let is_rewound = matches!(target, Target::Leader(topic) if self.rewound.contains(topic));
         let mut is_of_retry = false;
@@ -389,16 +389,16 @@ impl Session {
             match (code, response) {
                 (Some(ErrorCode::None), Some(response)) => return Ok(response),
                 (Some(InvalidProducerEpoch | InvalidProducerIdMapping | InvalidTxnState | ProducerFenced), _)
-                | (Some(ErrorCode::TransactionAbortable), _) => return Err(Refusal { is_of_retry, code }),
+                | (Some(ErrorCode::TransactionAbortable), _) => return Err(Rejection { is_of_retry, code }),
                 (Some(ErrorCode::UnknownProducerId), _) if is_rewound => {
                     self.history.borrow_mut().count("reused sequence rejected");
-                    return Err(Refusal { is_of_retry, code });
+                    return Err(Rejection { is_of_retry, code });
                 }
                 // An instance has one batch in flight and skips no sequence number, so a retry must be acknowledged.
                 (Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId), _) => {
                     let words = format!("S12 ProducedOnce: a batch of {} is out of order", self.id.as_str());
                     self.history.borrow_mut().violate(now(), words);
-                    return Err(Refusal { is_of_retry, code });
+                    return Err(Rejection { is_of_retry, code });
                 }
                 (Some(ErrorCode::UnstableOffsetCommit), _) => self.history.borrow_mut().count("offset found unstable"),
                 (Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::ConcurrentTransactions), _) => {}

@@ -15,7 +15,7 @@ fn a_restored_topic_has_the_records_and_configs_of_the_backup() {
     ok(&source, "topic create odd --partitions 3", "");
     assert!(python("backup_records.py", &source).arg("odd").status().unwrap().success());
     ok(&source, "topic produce odd -p 2", &("x".repeat(5000) + "\nshort\n"));
-    // Each of these would refuse or change the records that the topic has.
+    // Each of these would reject or change the records that the topic has.
     let strict = "message.timestamp.before.max.ms=1000 --set max.message.bytes=1000 --set cleanup.policy=compact";
     ok(&source, &format!("topic alter odd --set {strict} --set min.compaction.lag.ms=86400000"), "");
     ok(&source, "topic create stamped --partitions 1 -c message.timestamp.type=LogAppendTime", "");

@@ -60,7 +60,7 @@ fn a_table_that_nests_too_deep_is_refused_before_login() {
 }
 
 #[test]
-fn builders_refuse_what_readers_would() {
+fn builders_reject_what_readers_would() {
     let wrap = |table: Table| TableBuilder::default().put("inner", &Value::Table(table)).build();
     let mut table = Table::default();
     for _ in 1..16 {

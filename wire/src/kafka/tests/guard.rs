@@ -155,7 +155,7 @@ fn records_of_a_produce_request_are_slices_of_the_frame() {
 
 #[test]
 fn fields_that_cannot_be_left_out_are_those_in_the_docs() {
-    let refuses = |version: i16, response: &AnyResponse| matches!(response.encode(version, 1), Err(Error::Encode(_)));
+    let rejects = |version: i16, response: &AnyResponse| matches!(response.encode(version, 1), Err(Error::Encode(_)));
     let mut list_offsets = ListOffsetsResponse { topics: vec![Default::default()], ..Default::default() };
     list_offsets.topics[0].partitions =
         vec![list_offsets::ListOffsetsPartitionResponse { leader_epoch: 3, ..Default::default() }];
@@ -171,7 +171,7 @@ fn fields_that_cannot_be_left_out_are_those_in_the_docs() {
         (AnyResponse::DescribeCluster(cluster), 1),
         (AnyResponse::InitProducerId(producer), 6),
     ] {
-        assert!(refuses(from - 1, &response) && !refuses(from, &response), "{response:?}");
+        assert!(rejects(from - 1, &response) && !rejects(from, &response), "{response:?}");
     }
     let everything_else = MetadataResponse {
         throttle_time_ms: 1,
@@ -189,5 +189,5 @@ fn fields_that_cannot_be_left_out_are_those_in_the_docs() {
         }],
         ..Default::default()
     };
-    assert!((0..=13).all(|version| !refuses(version, &AnyResponse::Metadata(everything_else.clone()))));
+    assert!((0..=13).all(|version| !rejects(version, &AnyResponse::Metadata(everything_else.clone()))));
 }

@@ -8,7 +8,7 @@ fn limit(world: &mut World, queues: f64) -> bool {
 }
 
 #[test]
-fn the_limit_refuses_only_new_queues_and_ends_with_its_virtual_host() {
+fn the_limit_rejects_only_new_queues_and_ends_with_its_virtual_host() {
     let mut world = World::new();
     assert!(!limit(&mut world, 1.0), "there is no such virtual host");
     world.change_in("shop", TopologyChange::AddVhost).unwrap();

@@ -99,11 +99,11 @@ impl Plain {
         sent
     }
 
-    fn resolve(&mut self, offset: i64, targets: &[CursorId]) -> Result<Reply, AckSetRefusal> {
+    fn resolve(&mut self, offset: i64, targets: &[CursorId]) -> Result<Reply, AckSetRejection> {
         let dead = self.messages.get_mut(&offset).and_then(|message| message.dead.as_mut());
-        let (_, letters) = dead.ok_or(AckSetRefusal::NotDead)?;
+        let (_, letters) = dead.ok_or(AckSetRejection::NotDead)?;
         if letters.is_none() && (1..targets.len()).any(|place| targets[..place].contains(&targets[place])) {
-            return Err(AckSetRefusal::Targets);
+            return Err(AckSetRejection::Targets);
         }
         let last = &mut self.last;
         let letter = |target: &CursorId| {
@@ -128,7 +128,7 @@ impl Plain {
         settled
     }
 
-    fn apply(&mut self, ts: i64, command: &Command) -> Result<Reply, AckSetRefusal> {
+    fn apply(&mut self, ts: i64, command: &Command) -> Result<Reply, AckSetRejection> {
         self.messages.values_mut().for_each(|message| message.due = message.due.filter(|due| *due > ts));
         let changed = match command {
             Command::Publish { next, facts } => {
@@ -148,7 +148,7 @@ impl Plain {
             }
             Command::Settle(settlements) => {
                 let each = settlements.iter().map(|Settlement { verdict, ranges }| {
-                    let ranges = ranges.within(self.next()).ok_or(AckSetRefusal::Ranges)?;
+                    let ranges = ranges.within(self.next()).ok_or(AckSetRejection::Ranges)?;
                     let offsets = ranges.into_iter().flat_map(|(from, to)| from.max(BEGIN)..to);
                     Ok(offsets.map(|offset| self.settle_one(ts, offset, *verdict)).sum())
                 });
@@ -157,7 +157,7 @@ impl Plain {
             Command::Resolve { offset, targets } => return self.resolve(*offset, targets),
             Command::Sent { target, through } => {
                 let known = self.last.get(target).is_some_and(|last| through <= last);
-                if known { self.send(*target, *through) } else { return Err(AckSetRefusal::Number) }
+                if known { self.send(*target, *through) } else { return Err(AckSetRejection::Number) }
             }
             Command::ForgetTarget(target) => {
                 self.last.remove(target);

@@ -184,7 +184,7 @@ impl Naive {
                         _ => record.state = end,
                     }
                 } else if offset >= self.start && !(is_final && record.state == end && offset < oldest) {
-                    expected = Err(StreamRefusal::NotHeld);
+                    expected = Err(StreamRejection::NotHeld);
                 }
             }
             next += length;

@@ -308,7 +308,7 @@ fn uploaded_file(body: &[u8]) -> Option<&[u8]> {
     Some(part.captures(body)?.get(1)?.as_bytes())
 }
 
-/// The top of a document. A key that comes twice, as in files joined by hand, is refused: a plain map would drop the
+/// The top of a document. A key that comes twice, as in files joined by hand, is rejected: a plain map would drop the
 /// first list.
 struct Keys(Map<String, Value>);
 

@@ -1,5 +1,5 @@
 //! Durations as people write them, in whole milliseconds.
-//! A day has 24 hours; months and years have no length and are refused.
+//! A day has 24 hours; months and years have no length and are rejected.
 
 use std::time::Duration;
 

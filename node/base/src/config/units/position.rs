@@ -1,5 +1,5 @@
 //! Positions in a log, and the parser that the command line, the console and `/v1` share.
-//! Never guesses: a form with two meanings is refused.
+//! Never guesses: a form with two meanings is rejected.
 
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +81,7 @@ impl Whence {
         self.in_queue().map_err(|_| NegativeOffset::Cursor)
     }
 
-    /// Refuses an offset beyond `end`, the highest end among the logs of the topic or queue `name`.
+    /// Rejects an offset beyond `end`, the highest end among the logs of the topic or queue `name`.
     pub fn check_end(self, kind: &'static str, name: &str, end: i64) -> Result<(), PastEnd> {
         match self {
             Self::At(SeekTo::Offset(offset)) if offset > end => {

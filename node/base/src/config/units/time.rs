@@ -1,4 +1,4 @@
-//! Points in time as people write them. Never guesses: a form with two meanings is refused.
+//! Points in time as people write them. Never guesses: a form with two meanings is rejected.
 
 use jiff::Timestamp;
 use jiff::fmt::temporal::{DateTimeParser, Pieces};
@@ -77,7 +77,7 @@ fn calendar(text: &str, expected: &'static str) -> Result<Timestamp, TimeError> 
     zone.to_ambiguous_timestamp(on_the_clock).unambiguous().map_err(not_once)
 }
 
-/// Abbreviations are refused: CST and IST each name three zones.
+/// Abbreviations are rejected: CST and IST each name three zones.
 fn zone(word: &str) -> Result<TimeZone, TimeError> {
     let zone = match word.to_ascii_lowercase().as_str() {
         "utc" | "gmt" | "z" => Some(TimeZone::UTC),

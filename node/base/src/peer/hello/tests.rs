@@ -161,8 +161,8 @@ async fn a_clone_waits_behind_a_cut_link_for_as_long_as_a_third_node_hears_the_o
 
         assert!(third.record_heartbeat(&original.hello(Lane::Control), 0));
         tokio::time::sleep(timeout * 9 / 10).await;
-        let refusal = call_while_reachable(&clone, &witness, &third, failure).await.unwrap_err();
-        assert_eq!(refusal.to_string(), "another process of node 1 was running a moment ago");
+        let rejection = call_while_reachable(&clone, &witness, &third, failure).await.unwrap_err();
+        assert_eq!(rejection.to_string(), "another process of node 1 was running a moment ago");
 
         tokio::time::sleep(timeout / 10).await;
         call_while_reachable(&clone, &witness, &third, failure).await.unwrap();

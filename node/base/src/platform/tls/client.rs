@@ -39,7 +39,7 @@ impl Client {
     /// Runs the handshake on a connection to `address`, which is `host:port`.
     ///
     /// # Errors
-    /// `InvalidData` if the certificate is refused, or the connection's error.
+    /// `InvalidData` if the certificate is rejected, or the connection's error.
     pub async fn connect(&self, plain: Stream, address: &str) -> io::Result<Stream> {
         self.connect_to("the node (tls.certificate)", plain, address).await
     }

@@ -36,7 +36,7 @@ pub(super) fn public_key(file: &Pem) -> Result<Vec<u8>, Error> {
     public.ok_or_else(|| Error::UnsupportedKey(file.name.clone()))
 }
 
-/// `Identity` has matched the key and the certificate. The check of rustls would also refuse version 1.
+/// `Identity` has matched the key and the certificate. The check of rustls would also reject version 1.
 pub(super) fn resolver(identity: &Identity) -> Result<Arc<SingleCertAndKey>, Error> {
     let chain = identity.chain.ders()?.iter().cloned().map(CertificateDer::from).collect();
     Ok(Arc::new(CertifiedKey::new(chain, signing_key(&identity.key)?).into()))

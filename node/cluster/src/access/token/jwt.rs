@@ -7,7 +7,7 @@ use model::planted::{self, Bug};
 use node_base::platform::issuers::{PublicKey, SignatureAlgorithm};
 use serde_json::Value;
 
-use super::refusal::TokenRefusal;
+use super::rejection::TokenRejection;
 
 /// How far the issuer's clock may differ from the cluster's.
 pub(super) const LEEWAY_MS: i64 = 30_000;
@@ -34,26 +34,26 @@ impl<'a> Jwt<'a> {
 
     /// # Errors
     /// `TooLarge` or `Malformed`.
-    pub fn parse(token: &'a [u8]) -> Result<Self, TokenRefusal> {
+    pub fn parse(token: &'a [u8]) -> Result<Self, TokenRejection> {
         if token.len() > TOKEN_BYTES_MAX {
-            return Err(TokenRefusal::TooLarge);
+            return Err(TokenRejection::TooLarge);
         }
         let parts: Vec<&[u8]> = token.splitn(4, |byte| *byte == b'.').collect();
         let [header, claims, signature] = parts[..] else {
-            return Err(TokenRefusal::Malformed("it must have three parts"));
+            return Err(TokenRejection::Malformed("it must have three parts"));
         };
         let message = &token[..header.len() + 1 + claims.len()];
 
         let header = decode_object(header)?;
         let algorithm = algorithm_named(&header["alg"])
-            .ok_or(TokenRefusal::Malformed("the algorithm (alg) must be RS256, PS256, ES256 or EdDSA"))?;
+            .ok_or(TokenRejection::Malformed("the algorithm (alg) must be RS256, PS256, ES256 or EdDSA"))?;
         if header.get("crit").is_some() {
-            return Err(TokenRefusal::Malformed("it requires an extension (crit)"));
+            return Err(TokenRejection::Malformed("it requires an extension (crit)"));
         }
         let key_id = match &header["kid"] {
             Value::Null => None,
             Value::String(id) if id.len() <= TOKEN_NAME_BYTES_MAX => Some(id.clone()),
-            _ => return Err(TokenRefusal::Malformed("the key id (kid) must be a short string")),
+            _ => return Err(TokenRejection::Malformed("the key id (kid) must be a short string")),
         };
         Ok(Self { algorithm, key_id, message, signature: decode_part(signature)?, claims: decode_object(claims)? })
     }
@@ -74,47 +74,47 @@ impl<'a> Jwt<'a> {
     ///
     /// # Errors
     /// The token is not valid at `now_ms`.
-    pub fn check_lifetime(&self, now_ms: i64) -> Result<i64, TokenRefusal> {
+    pub fn check_lifetime(&self, now_ms: i64) -> Result<i64, TokenRejection> {
         // A time may have a fraction. The cast saturates.
         let millis = |time: &Value| time.as_f64().map(|seconds| (seconds * 1_000.0) as i64);
-        let expires_ms = millis(&self.claims["exp"]).ok_or(TokenRefusal::Lifetime("it has no expiry time (exp)"))?;
+        let expires_ms = millis(&self.claims["exp"]).ok_or(TokenRejection::Lifetime("it has no expiry time (exp)"))?;
         if expires_ms <= now_ms - LEEWAY_MS && !planted::is(Bug::TokenExpiryIgnored) {
-            return Err(TokenRefusal::Expired);
+            return Err(TokenRejection::Expired);
         }
         if expires_ms > now_ms + TIME_LEFT_MS_MAX + LEEWAY_MS {
-            return Err(TokenRefusal::Lifetime("it has more than a day left"));
+            return Err(TokenRejection::Lifetime("it has more than a day left"));
         }
         if let Some(start) = self.claims.get("nbf")
             && millis(start).is_none_or(|start_ms| start_ms > now_ms + LEEWAY_MS)
         {
-            return Err(TokenRefusal::Lifetime("it is not valid yet (nbf)"));
+            return Err(TokenRejection::Lifetime("it is not valid yet (nbf)"));
         }
         Ok(expires_ms)
     }
 
     /// # Errors
     /// `claim` identifies nobody.
-    pub fn subject(&self, claim: &str) -> Result<&str, TokenRefusal> {
-        let refusal = |rule| TokenRefusal::Claim { claim: claim.to_owned(), rule };
+    pub fn subject(&self, claim: &str) -> Result<&str, TokenRejection> {
+        let rejection = |rule| TokenRejection::Claim { claim: claim.to_owned(), rule };
         let subject = self.claims[claim].as_str().filter(|text| (1..=TOKEN_NAME_BYTES_MAX).contains(&text.len()));
-        let subject = subject.ok_or_else(|| refusal("is missing, too long or not a string"))?;
+        let subject = subject.ok_or_else(|| rejection("is missing, too long or not a string"))?;
 
         // An issuer may let people enter any address. Some issuers send the flag as a string.
         let flag = &self.claims["email_verified"];
         if claim == "email" && flag.as_bool() != Some(true) && flag.as_str() != Some("true") {
-            return Err(refusal("is accepted only if email_verified is true"));
+            return Err(rejection("is accepted only if email_verified is true"));
         }
         Ok(subject)
     }
 }
 
-fn decode_part(part: &[u8]) -> Result<Vec<u8>, TokenRefusal> {
-    URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenRefusal::Malformed("each part must be unpadded base64url"))
+fn decode_part(part: &[u8]) -> Result<Vec<u8>, TokenRejection> {
+    URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenRejection::Malformed("each part must be unpadded base64url"))
 }
 
-fn decode_object(part: &[u8]) -> Result<Value, TokenRefusal> {
+fn decode_object(part: &[u8]) -> Result<Value, TokenRejection> {
     let object = serde_json::from_slice::<Value>(&decode_part(part)?).ok().filter(Value::is_object);
-    object.ok_or(TokenRefusal::Malformed("the header and the claims must be JSON objects"))
+    object.ok_or(TokenRejection::Malformed("the header and the claims must be JSON objects"))
 }
 
 fn algorithm_named(name: &Value) -> Option<SignatureAlgorithm> {

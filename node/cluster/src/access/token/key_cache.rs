@@ -18,7 +18,7 @@ use wire::sasl::Hash;
 
 use super::fetch::fetch_key_set;
 use super::jwt::Jwk;
-use super::refusal::TokenRefusal;
+use super::rejection::TokenRejection;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The pause after a fetch that failed, or that a client caused.
@@ -85,7 +85,7 @@ impl KeyCache {
     }
 
     /// Requests a fetch for a key that is not known, and waits for the result unless fetching is paused.
-    pub(super) async fn look_up(&self, id: Option<&str>) -> Result<Vec<Arc<Jwk>>, TokenRefusal> {
+    pub(super) async fn look_up(&self, id: Option<&str>) -> Result<Vec<Arc<Jwk>>, TokenRejection> {
         let first_seen = self.note_unknown(id.unwrap_or_default());
         self.request_fetch();
         let mut states = self.state.subscribe();
@@ -98,9 +98,9 @@ impl KeyCache {
         }
         let issuer = self.name.clone();
         Err(match &state.failure {
-            Some(failure) => TokenRefusal::KeysUnavailable { issuer, reason: failure.reason.clone() },
-            None if state.fetched >= Some(first_seen) => TokenRefusal::UnknownKey { issuer },
-            None => TokenRefusal::KeysUnavailable { issuer, reason: "the next fetch is pending".to_owned() },
+            Some(failure) => TokenRejection::KeysUnavailable { issuer, reason: failure.reason.clone() },
+            None if state.fetched >= Some(first_seen) => TokenRejection::UnknownKey { issuer },
+            None => TokenRejection::KeysUnavailable { issuer, reason: "the next fetch is pending".to_owned() },
         })
     }
 

@@ -34,7 +34,7 @@ fn unsupported_headers_and_oversized_tokens_are_rejected() {
         assert!(Jwt::parse(unsigned(&header, &json!({})).as_bytes()).is_err(), "{header}");
     }
     let large = unsigned(&json!({"alg": "RS256"}), &json!({"groups": "g".repeat(13_000)}));
-    assert_eq!(Jwt::parse(large.as_bytes()).err(), Some(TokenRefusal::TooLarge));
+    assert_eq!(Jwt::parse(large.as_bytes()).err(), Some(TokenRejection::TooLarge));
     assert!(Jwt::has_shape(large.as_bytes()) && !Jwt::has_shape(b"an.odd.password"));
 }
 
@@ -128,13 +128,13 @@ async fn keys_follow_a_rotation_and_outlast_an_outage_and_a_restart() {
     let logins = async {
         sleep(Duration::from_secs(1)).await;
         for _ in 0..5 {
-            assert!(matches!(cache.look_up(Some("none")).await, Err(TokenRefusal::UnknownKey { .. })));
+            assert!(matches!(cache.look_up(Some("none")).await, Err(TokenRejection::UnknownKey { .. })));
         }
         assert_eq!(issuer.fetches.load(Ordering::Relaxed), 2);
 
         sleep(Duration::from_secs(1)).await;
         *issuer.key_id.lock() = Some("new");
-        assert!(matches!(cache.look_up(Some("new")).await, Err(TokenRefusal::KeysUnavailable { .. })));
+        assert!(matches!(cache.look_up(Some("new")).await, Err(TokenRejection::KeysUnavailable { .. })));
         sleep(Duration::from_secs(10)).await;
         assert!(cache.known(Some("old")).is_empty());
 

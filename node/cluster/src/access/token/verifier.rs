@@ -12,7 +12,7 @@ use storage::Engine;
 
 use super::jwt::Jwt;
 use super::key_cache::KeyCache;
-use super::refusal::TokenRefusal;
+use super::rejection::TokenRejection;
 
 pub struct Verifier {
     pub(super) issuers: BTreeMap<String, Issuer>,
@@ -46,24 +46,24 @@ impl Verifier {
 
     /// The names of the issuers that the token is meant for; at least one. Several sections can have the same URL, for
     /// example one for services and one for people.
-    pub(super) fn candidates(&self, jwt: &Jwt<'_>, port: Option<&str>) -> Result<Vec<String>, TokenRefusal> {
+    pub(super) fn candidates(&self, jwt: &Jwt<'_>, port: Option<&str>) -> Result<Vec<String>, TokenRejection> {
         let mut issuers: Vec<_> = self.issuers.iter().filter(|(_, issuer)| jwt.is_from(&issuer.url)).collect();
         if issuers.is_empty() {
-            return Err(TokenRefusal::Foreign("the token's issuer (iss) is not configured on this node"));
+            return Err(TokenRejection::Foreign("the token's issuer (iss) is not configured on this node"));
         }
         issuers.retain(|(_, issuer)| jwt.is_for(&issuer.audience));
         if issuers.is_empty() {
-            return Err(TokenRefusal::Foreign("the token's audience (aud) does not include the configured audience"));
+            return Err(TokenRejection::Foreign("the token's audience (aud) does not include the configured audience"));
         }
         issuers.retain(|(_, issuer)| port.is_none_or(|port| issuer.serves(port)));
         if issuers.is_empty() {
-            return Err(TokenRefusal::Foreign("the token's issuer is configured only for other ports"));
+            return Err(TokenRejection::Foreign("the token's issuer is configured only for other ports"));
         }
         Ok(issuers.into_iter().map(|(name, _)| name.clone()).collect())
     }
 
     /// `issuer` is one of the token's [`Self::candidates`].
-    pub(super) async fn check_signature(&self, jwt: &Jwt<'_>, issuer: &str) -> Result<(), TokenRefusal> {
+    pub(super) async fn check_signature(&self, jwt: &Jwt<'_>, issuer: &str) -> Result<(), TokenRejection> {
         let cache = &self.caches[issuer];
         let id = jwt.key_id.as_deref();
         let mut keys = cache.known(id);
@@ -86,7 +86,7 @@ impl Verifier {
             // Without key ids, a wrong signature is the only sign of a new key.
             cache.request_fetch();
         }
-        Err(TokenRefusal::Signature { issuer: issuer.to_owned() })
+        Err(TokenRejection::Signature { issuer: issuer.to_owned() })
     }
 
     pub(super) fn reports(&self) -> BTreeMap<String, IssuerReport> {

@@ -47,7 +47,7 @@ pub(super) async fn register(
     }
     match run(cluster, Command::RegisterNode(registration.clone())).await? {
         // Only an empty directory asks to join, so the node has lost its previous data.
-        Err(refusal) if refusal.code == Code::DuplicateRegistration => {}
+        Err(rejection) if rejection.code == Code::DuplicateRegistration => {}
         result => return Ok(result.map_err(Rejection::Controller)),
     }
 

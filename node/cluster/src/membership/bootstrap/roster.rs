@@ -57,8 +57,8 @@ impl Bootstrap {
         storage::identity::condemn(self.engine.as_ref(), reason)
     }
 
-    /// Records in the folder that it uses this level of `storage.version`. Older builds then refuse the folder, and
-    /// this node refuses their connections.
+    /// Records in the folder that it uses this level of `storage.version`. Older builds then reject the folder, and
+    /// this node rejects their connections.
     ///
     /// # Errors
     /// The storage engine fails.

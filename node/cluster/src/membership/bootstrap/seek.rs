@@ -20,8 +20,8 @@ use crate::Cluster;
 
 /// Between two rounds of probes.
 const ROUND: Duration = Duration::from_millis(150);
-/// The delay after a refusal. Most refusals need an operator, but a node that lost its folder is accepted as soon as
-/// its previous process counts as gone.
+/// The delay after a rejection. Most rejections need an operator, but a node that lost its folder is accepted as soon
+/// as its previous process counts as gone.
 const REFUSED_ROUND: Duration = Duration::from_secs(1);
 /// How often the members are refreshed while the controller has no leader.
 const REFRESH: Duration = Duration::from_secs(1);
@@ -68,9 +68,9 @@ impl Bootstrap {
         if others.is_empty() && self.config.bootstrap_expect == 1 {
             return self.found(vec![self.me()], self.directory().formats().storage).map(|()| Membership::Member);
         }
-        let (answers, refusal) = self.probe(&others).await;
-        Ok(match (self.act_on_probes(answers).await?, refusal) {
-            (Membership::Seeking(reason), Some(refusal)) => Membership::Seeking(format!("{reason}; {refusal}")),
+        let (answers, rejection) = self.probe(&others).await;
+        Ok(match (self.act_on_probes(answers).await?, rejection) {
+            (Membership::Seeking(reason), Some(rejection)) => Membership::Seeking(format!("{reason}; {rejection}")),
             (membership, _) => membership,
         })
     }
@@ -107,7 +107,7 @@ impl Bootstrap {
         self.config.seeds.iter().filter(|seed| **seed != me && **seed != bound).cloned().collect()
     }
 
-    /// Returns the answers, and the error of one seed that failed. A refusal is preferred to silence.
+    /// Returns the answers, and the error of one seed that failed. A rejection is preferred to silence.
     async fn probe(&self, addresses: &[String]) -> (Vec<(String, Seen)>, Option<String>) {
         let asked = addresses.iter().map(|address| async move {
             match self.peers.bootstrap(address, &BootstrapRequest::Probe).await {
@@ -123,9 +123,9 @@ impl Bootstrap {
             }
         });
         let (answers, failures): (Vec<_>, Vec<_>) = join_all(asked).await.into_iter().partition(Result::is_ok);
-        let is_refusal = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
-        let failure = failures.into_iter().filter_map(Result::err).min_by_key(|(_, error)| !is_refusal(error));
-        let why = failure.map(|(address, error)| match is_refusal(&error) {
+        let is_rejection = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+        let failure = failures.into_iter().filter_map(Result::err).min_by_key(|(_, error)| !is_rejection(error));
+        let why = failure.map(|(address, error)| match is_rejection(&error) {
             true => format!("{address}: {error}"),
             false => format!("cannot reach the peer port of seed {address}: {error}"),
         });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::cursor::ackset::Ranges;
 use model::level::Level;
 use model::named::Named;
-use model::stream::{Receipt, Rules, StreamRefusal};
+use model::stream::{Receipt, Rules, StreamRejection};
 use node_base::rpc::streams::{Call, CursorCall, Outcome, Pull};
 use node_cluster::access::{Permit, Read};
 use tokio::time::sleep;
@@ -154,7 +154,7 @@ impl ConsumerGateway {
             } else if self.view_of(cursor).await?.generation == generation {
                 CursorCall::Settle(some.to_vec())
             } else {
-                return Err(StreamRefusal::NoCursor.into());
+                return Err(StreamRejection::NoCursor.into());
             };
             self.streams.call(&cursor.stream, cursor.call(call)).await?;
         }

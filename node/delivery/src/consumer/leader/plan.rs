@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use model::cursor::ackset::Ranges;
 use model::cursor::ackset::keys::Window;
 use model::partition::PartitionMachine;
-use model::stream::{self, Change, Command, Cursor, CursorRef, Leases, Position, Reply, StreamRefusal, mirror};
+use model::stream::{self, Change, Command, Cursor, CursorRef, Leases, Position, Reply, StreamRejection, mirror};
 use node_base::rpc::streams::CallError;
 use node_cluster::log::StoredBatch;
 
@@ -276,7 +276,7 @@ impl ConsumerLeader {
     pub(crate) async fn complete_take(
         &self,
         mut planned: PlannedTake,
-        reply: std::result::Result<Reply, StreamRefusal>,
+        reply: std::result::Result<Reply, StreamRejection>,
     ) {
         self.note_fullness(planned.which, &reply);
         let entries = match reply {
@@ -293,7 +293,7 @@ impl ConsumerLeader {
                 self.log.entries(&offsets, usize::MAX).await.map(|fetched| fetched.entries)
             }
             Ok(Reply::Changed(_) | Reply::Deleted(_)) => Err(CallError::Retry),
-            Err(refusal) => Err(refusal.into()),
+            Err(rejection) => Err(rejection.into()),
         };
         let taken = entries
             .and_then(|entries| Ok(TakeResult { page: planned.page(entries), acquired: planned.acquired(&self.log)? }));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::stream::{Cursor, CursorRef, StreamRefusal};
+use model::stream::{Cursor, CursorRef, StreamRejection};
 use node_base::rpc::streams::{CallError, Outcome, Packed, Pull, WaiterId};
 use tokio::time::Instant;
 
@@ -54,7 +54,7 @@ impl ConsumerLeader {
         let wanted = take.count.min(PAGE_MAX) as u64;
         let end = match self.filters.apply_filter(which, wanted, Instant::now() + FILTER_TIMEOUT).await {
             // The cursor is too full to skip records. Continue, because only redelivering due messages can free space.
-            Err(CallError::Refused(StreamRefusal::LogFull | StreamRefusal::CursorFull)) => i64::MAX,
+            Err(CallError::Refused(StreamRejection::LogFull | StreamRejection::CursorFull)) => i64::MAX,
             end => end?,
         };
         let mut page = self.take(which, take, Some(fit), token, waiter_id).await?;

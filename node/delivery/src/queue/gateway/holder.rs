@@ -116,7 +116,7 @@ impl Consumer {
     }
 
     /// Notifies the consumer that the leader of `queue` has rejected it, and returns the reason.
-    pub(super) fn refuse(mut self, refused: ConsumerRefused, queue: &str) -> NotAdmitted {
+    pub(super) fn reject(mut self, refused: ConsumerRefused, queue: &str) -> NotAdmitted {
         let reason = NotAdmitted::of(refused, self.joined.is_none());
         match reason {
             NotAdmitted::Exclusive => self.finish_join(Err(ConsumeError::Exclusive)),

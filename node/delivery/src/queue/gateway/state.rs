@@ -546,9 +546,9 @@ impl State {
     /// messages were redelivered.
     pub(super) fn refused(&mut self, refused: &[(u64, ConsumerRefused)], queue: &str) -> bool {
         let mut lost = false;
-        for (number, refusal) in refused {
+        for (number, rejection) in refused {
             if let Some(consumer) = self.consumers.remove(number) {
-                lost |= consumer.refuse(*refusal, queue) == NotAdmitted::MessagesLost;
+                lost |= consumer.reject(*rejection, queue) == NotAdmitted::MessagesLost;
             }
         }
         lost

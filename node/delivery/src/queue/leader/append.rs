@@ -113,7 +113,7 @@ enum Taken {
 impl ServedLog {
     /// Returns the length limit beyond which publishes are rejected, or `None` if the queue has no limit or drops its
     /// oldest messages instead.
-    fn refuses_beyond(&self) -> Option<Length> {
+    fn rejects_beyond(&self) -> Option<Length> {
         let rules = self.rules();
         Length::max_of(&rules).filter(|_| rules.overflow != Overflow::DropHead)
     }
@@ -228,7 +228,7 @@ impl ServedLog {
     }
 
     fn append_all(self: Arc<Self>, arrivals: VecDeque<Arrival>) -> Appending {
-        if let Some(max) = self.refuses_beyond() {
+        if let Some(max) = self.rejects_beyond() {
             return Appending { is_submitted: false, outcomes: Box::pin(self.append_within(arrivals, max)) };
         }
 
@@ -331,7 +331,7 @@ impl ServedLog {
         match self.context.node_logs().enqueue(&self.local, vec![batch], note, chain) {
             Ok(outcome) => Ok(Taken::Queued { outcome, bytes, surplus, marked }),
             Err(Error::Busy | Error::UnknownPartition) => Err(Unpublished::NotHere),
-            Err(Error::Rejected(AppendError::Id(refusal))) => Err(Unpublished::Id(refusal)),
+            Err(Error::Rejected(AppendError::Id(rejection))) => Err(Unpublished::Id(rejection)),
             Err(Error::Unavailable(why)) => Err(Unpublished::Failed(why)),
             Err(error) => Err(Unpublished::Failed(error.to_string())),
         }
@@ -380,7 +380,7 @@ fn unpublished(refused: Refused) -> Unpublished {
         Refused::NotLeader(_) | Refused::Busy => Unpublished::NotHere,
         Refused::Rejected(AppendError::EarlyLetter) => Unpublished::Early,
         Refused::Rejected(AppendError::QueueFull) => Unpublished::Full,
-        Refused::Rejected(AppendError::Id(refusal)) => Unpublished::Id(refusal),
+        Refused::Rejected(AppendError::Id(rejection)) => Unpublished::Id(rejection),
         Refused::Rejected(error) => Unpublished::Failed(error.to_string()),
         Refused::Unknown(_) => Unpublished::Failed("the queue's leader changed during the append".to_owned()),
         Refused::Stopped(why) => Unpublished::Failed(why),

@@ -41,7 +41,7 @@ impl Leader {
 
     fn take(&mut self, command: Command) {
         if !self.leads || !self.is_open() {
-            return command.refuse();
+            return command.reject();
         }
 
         let now = self.now();
@@ -56,7 +56,7 @@ impl Leader {
         // gone to a waiting consumer, expired, or been dropped by the length limit.
         if matches!(command, Command::Get { .. } | Command::Purge(_)) {
             if self.holds_back() {
-                return command.refuse();
+                return command.reject();
             }
             self.deliver_and_enforce(now, false);
         }

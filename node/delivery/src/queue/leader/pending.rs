@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use model::Reply as MachineReply;
 use model::command::{Payload, Tag};
-use model::cursor::ackset::{AckSet, AckSetRefusal, Command, Config, Ranges, Reply, Settlement, Verdict};
-use model::cursor::{Batch, CursorCommand, CursorRefusal};
+use model::cursor::ackset::{AckSet, AckSetRejection, Command, Config, Ranges, Reply, Settlement, Verdict};
+use model::cursor::{Batch, CursorCommand, CursorRejection};
 use model::planted::{self, Bug};
 use node_base::peer::clock::TimeOfDay;
 use node_base::rpc::queues::Response;
@@ -42,7 +42,7 @@ pub(super) struct PendingCommit {
 
 /// A proposed entry of cursor changes whose outcome is not known yet.
 pub(super) struct InFlight {
-    decided: BoxFuture<'static, Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted>>,
+    decided: BoxFuture<'static, Result<Vec<Result<Reply, CursorRejection>>, NotCommitted>>,
     pending: PendingCommit,
     /// The index of the first purge or seek among the entry's commands, used to match replies to callers.
     first_change: usize,
@@ -259,13 +259,13 @@ impl PendingCommit {
     ///
     /// Callers do not wait for settlements that a full cursor rejected. If the leader dies before it retries those
     /// settlements, their messages stay unsettled.
-    fn committed(mut self, mut replies: Vec<Result<Reply, CursorRefusal>>, first_change: usize) -> Decided {
+    fn committed(mut self, mut replies: Vec<Result<Reply, CursorRejection>>, first_change: usize) -> Decided {
         let changed = replies.split_off(first_change.min(replies.len()));
         let strained = changed.iter().skip(self.changes.len()).any(Result::is_err);
         let mut refused = PendingCommit::default();
         if let Some(Ok(Reply::Settled(each))) = replies.last() {
             let mut each = each.iter();
-            let full = |_: &mut (Verdict, BTreeSet<i64>)| matches!(each.next(), Some(Err(AckSetRefusal::Full)));
+            let full = |_: &mut (Verdict, BTreeSet<i64>)| matches!(each.next(), Some(Err(AckSetRejection::Full)));
             for (verdict, offsets) in self.settlements.extract_if(.., full) {
                 offsets.into_iter().for_each(|offset| refused.settle(offset, verdict));
             }
@@ -333,7 +333,7 @@ fn postponed(verdict: Verdict, offsets: &BTreeSet<i64>, cursor: &AckSet, by_ms: 
 pub(super) async fn commit(
     raft: raft::Group,
     payload: Payload,
-) -> Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted> {
+) -> Result<Vec<Result<Reply, CursorRejection>>, NotCommitted> {
     match served_log::commit(&raft, payload).await? {
         MachineReply::Cursors(replies) => Ok(replies),
         reply => Err(NotCommitted::DeadEntry(reply)),
@@ -383,7 +383,7 @@ impl InFlight {
     }
 
     /// Stops waiting for the entry, and responds to all of its callers.
-    pub(super) fn refuse(self) {
+    pub(super) fn reject(self) {
         self.pending.without_changes().dismiss();
     }
 }
@@ -443,7 +443,7 @@ mod tests {
         let mut pending = PendingCommit::default();
         pending.settle(3, Verdict::Accept);
         pending.settle(5, Verdict::Expire);
-        let replies = vec![Ok(Reply::Settled(vec![Ok(1), Err(AckSetRefusal::Full)]))];
+        let replies = vec![Ok(Reply::Settled(vec![Ok(1), Err(AckSetRejection::Full)]))];
         let Decided::Committed { ranges, refused, .. } = pending.committed(replies, 1) else {
             panic!("it is committed")
         };

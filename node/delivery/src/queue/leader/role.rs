@@ -134,7 +134,7 @@ impl Leader {
         self.services.hooks.reset_caches();
         std::mem::take(&mut self.pending).dismiss();
         if let Some(in_flight) = self.in_flight.take() {
-            in_flight.refuse();
+            in_flight.reject();
         }
 
         self.deferred = PendingCommit::default();

@@ -8,7 +8,7 @@ use model::cursor::ackset::Ranges;
 use model::limits::CURSOR_SETTLE_MAX;
 use model::named::Named;
 use model::partition::PartitionMachine;
-use model::stream::{Command, ConsumerConflict, Reader, ReaderCommand, ReaderRef, StreamRefusal};
+use model::stream::{Command, ConsumerConflict, Reader, ReaderCommand, ReaderRef, StreamRejection};
 use node_base::rpc::streams::{CallError, Outcome};
 use tokio::time::Instant;
 
@@ -72,7 +72,7 @@ impl ReaderLeader {
         let open = Command::Reader(ReaderCommand::Open { reader: Box::new(Named(reader)), from });
 
         let mut opened = self.log.change(open.clone()).await;
-        let is_full = opened == Err(StreamRefusal::Conflict(ConsumerConflict::ConsumersMax).into()) && !is_bounded;
+        let is_full = opened == Err(StreamRejection::Conflict(ConsumerConflict::ConsumersMax).into()) && !is_bounded;
         if is_full {
             self.close_abandoned().await?;
             opened = self.log.change(open).await;
@@ -112,7 +112,7 @@ impl ReaderLeader {
         let firsts = [delivered.next].into_iter().chain(lasts.iter().map(|last| last + 1));
         let between = firsts.zip(lasts.iter().copied()).filter(|(from, to)| from < to);
         if between.clone().count() > CURSOR_SETTLE_MAX {
-            return Err(StreamRefusal::CursorFull.into());
+            return Err(StreamRejection::CursorFull.into());
         }
         let skipped = Ranges::of(between);
 
@@ -122,7 +122,7 @@ impl ReaderLeader {
             .await
         {
             // A concurrent request may already have promoted the reader.
-            Ok(_) | Err(CallError::Refused(StreamRefusal::NoCursor)) => self.sync_reader(which),
+            Ok(_) | Err(CallError::Refused(StreamRejection::NoCursor)) => self.sync_reader(which),
             Err(error) => Err(error),
         }
     }

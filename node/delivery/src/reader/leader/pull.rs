@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
-use model::stream::{Delivered, ReaderRef, StreamRefusal};
+use model::stream::{Delivered, ReaderRef, StreamRejection};
 use node_base::rpc::streams::{
     ByteLimit, CallError, DeliveryNumbers, Leased, Outcome, PullError, ReaderNote, TakeRequest,
 };
@@ -91,7 +91,7 @@ impl ReaderLeader {
             machine.stream().cursor(name).is_some() || machine.stream().reader(name).is_some()
         };
         let has_successor = self.log.confirmed(has_successor).await?;
-        Ok(if has_successor { PullError::Reconfigured.into() } else { StreamRefusal::NoCursor.into() })
+        Ok(if has_successor { PullError::Reconfigured.into() } else { StreamRejection::NoCursor.into() })
     }
 
     /// If a page of the reader is in flight, waits up to `SENDING_TIMEOUT` for the gateway to report how much it sent.

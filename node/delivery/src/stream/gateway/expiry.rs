@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::controller::topology::{LogOperation, Queue};
 use model::level::Level;
-use model::stream::{Expiring, IdRefusal, Renewal, StreamRefusal, UnmetCondition};
+use model::stream::{Expiring, IdRejection, Renewal, StreamRejection, UnmetCondition};
 use node_base::rpc::streams::{Call, Outcome};
 use node_cluster::access::{Delete, Describe, Permit};
 use tokio::time::timeout;
@@ -60,9 +60,9 @@ impl StreamGateway {
 
     /// Converts a leader's rejection into an error. An expired stream is reported as deleted, after waiting for the
     /// deletion to reach the local metadata image, so that the client can reuse the name at once.
-    pub(super) async fn error_for(&self, stream: &StreamHandle, refusal: StreamRefusal) -> StreamError {
-        if refusal != StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Expired)) {
-            return refusal.into();
+    pub(super) async fn error_for(&self, stream: &StreamHandle, rejection: StreamRejection) -> StreamError {
+        if rejection != StreamRejection::Id(IdRejection::Unmet(UnmetCondition::Expired)) {
+            return rejection.into();
         }
         self.context().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;
         StreamError::Deleted

@@ -1,6 +1,6 @@
 //! Reports the usage of a stream, and sets its last id and its counters.
 use model::partition::PartitionMachine;
-use model::stream::{Command, Head, IdRefusal, StreamRefusal, Usage};
+use model::stream::{Command, Head, IdRejection, StreamRejection, Usage};
 use node_base::rpc::streams::{Outcome, RangeBound, ReadRange, StreamCounters};
 
 use super::StreamLeader;
@@ -31,7 +31,7 @@ impl StreamLeader {
         let view = self.log.confirmed(|machine| machine.stream().view(machine.extent())).await?;
         let newest = ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) };
         if self.read(newest).await?.entries.first().is_some_and(|top| top.position.id > last.id) {
-            return Err(StreamRefusal::Id(IdRefusal::NotGreater).into());
+            return Err(StreamRejection::Id(IdRejection::NotGreater).into());
         }
 
         let added = i64::try_from(last.added.unwrap_or(view.added)).unwrap_or(i64::MAX);

@@ -5,10 +5,10 @@
 //!
 //! Invariant: only a loading log accepts records by this path.
 use bytes::Bytes;
-use model::cursor::ackset::AckSetRefusal;
+use model::cursor::ackset::AckSetRejection;
 use model::partition::{MovedBatch, Relocation};
 use model::record::{BatchFacts, NO_HORIZON};
-use model::stream::{Command, StreamRefusal};
+use model::stream::{Command, StreamRejection};
 use node_base::rpc::streams::{CallError, LoadStep, Outcome};
 use storage::codec;
 use wire::kafka::Batch;
@@ -17,7 +17,7 @@ use super::StreamLeader;
 use crate::proposals::Result;
 use crate::served_log::commit;
 
-const MALFORMED: CallError = CallError::Refused(StreamRefusal::Invalid(AckSetRefusal::Ranges));
+const MALFORMED: CallError = CallError::Refused(StreamRejection::Invalid(AckSetRejection::Ranges));
 
 impl StreamLeader {
     /// Performs the `LoadStep` that is encoded in the first of `parts`. Every step is safe to repeat.
@@ -31,7 +31,7 @@ impl StreamLeader {
 
         match step.ok_or(MALFORMED)? {
             LoadStep::Begin(outline) => self.log.change(Command::BeginLoad(outline)).await,
-            LoadStep::Records(_) if !is_loading => Err(StreamRefusal::NotOwnTopic.into()),
+            LoadStep::Records(_) if !is_loading => Err(StreamRejection::NotOwnTopic.into()),
             LoadStep::Records(batches) => {
                 let raft = self.log.local.raft();
                 let epoch = i32::try_from(raft.status_now().term).unwrap_or(i32::MAX);

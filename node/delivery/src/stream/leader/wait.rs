@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::partition::PartitionMachine;
-use model::stream::StreamRefusal;
+use model::stream::StreamRejection;
 use node_base::rpc::streams::{CallError, Outcome, ReadWatermark};
 use tokio::time::timeout;
 
@@ -42,7 +42,7 @@ impl StreamLeader {
                     }
                     None => {
                         // A deposed leader may not know a new cursor, so confirm leadership before rejecting.
-                        return self.log.confirmed(until_news).await?.map(drop).ok_or(StreamRefusal::NoCursor.into());
+                        return self.log.confirmed(until_news).await?.map(drop).ok_or(StreamRejection::NoCursor.into());
                     }
                 }
             }

@@ -29,7 +29,7 @@ pub(super) async fn delay_redirects(call: &Call, topics: &mut [Topic<Outcome>], 
     for Topic { name, id, partitions } in topics {
         for (index, outcome) in partitions {
             let Err(failure) = outcome else { continue };
-            if failure.refusal.code != ErrorCode::NotLeaderOrFollower {
+            if failure.rejection.code != ErrorCode::NotLeaderOrFollower {
                 continue;
             }
             if has_one_partition && may_be_kafka_go(call) {

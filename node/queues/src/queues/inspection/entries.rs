@@ -189,7 +189,7 @@ impl QueueInspection {
         self.cluster.access().authorize(caller, Read, stream)
     }
 
-    /// Like [`Self::authorize_stream`] for what a page shows unasked: a refusal is neither listed nor logged.
+    /// Like [`Self::authorize_stream`] for what a page shows unasked: a rejection is neither listed nor logged.
     pub fn readable_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> Option<Permit<Read, StreamHandle>> {
         let stream = StreamHandle::from_queue(queue.clone());
         if self.may_read_by_acl(caller, &stream) || self.cluster.access().has_rights(caller, Operation::Read, queue) {

@@ -8,7 +8,7 @@ use model::named::Named;
 use model::stream::{Discard, StreamLimits};
 use model::{GroupId, TopicId};
 use node_base::PeerCallError;
-use node_base::peer::refusal::RemoteError;
+use node_base::peer::rejection::RemoteError;
 use node_base::rpc::requests::Strings;
 use node_cluster::access::Caller;
 use node_cluster::random_topic_id;
@@ -50,7 +50,7 @@ impl StreamLogs {
         }
         self.cluster.metadata().require(Level::V5).await.map_err(StreamError::Level)?;
 
-        // Of two first writers the controller refuses one, whose image has the log by then.
+        // Of two first writers the controller rejects one, whose image has the log by then.
         let made = Box::pin(self.put_strings(creation(None))).await;
         match self.strings_log() {
             Some(log) => Ok(log),

@@ -1,5 +1,5 @@
 //! Arguments of queues, exchanges, policies and bindings as people type them on the command line or in the console:
-//! units are resolved, and a misspelt name is refused. Declarations take any name, as AMQP clients expect, so only
+//! units are resolved, and a misspelt name is rejected. Declarations take any name, as AMQP clients expect, so only
 //! this parser can catch the typo.
 
 use node_base::config::units::{QuantityError, Unit};

@@ -63,7 +63,7 @@ impl Draft {
     }
 
     /// # Errors
-    /// The controller would refuse the change.
+    /// The controller would reject the change.
     pub fn set_quota(&mut self, change: QuotaChange) -> Result<(), controller::Error> {
         self.image.set_quota(change)
     }
@@ -71,7 +71,7 @@ impl Draft {
     /// Gives the command that makes `wanted`, or `None` if it is there already.
     ///
     /// # Errors
-    /// The controller would refuse the command.
+    /// The controller would reject the command.
     pub fn declare(&mut self, wanted: Declaration) -> Result<Option<TopologyCommand>, TopologyError> {
         let (change, vhost) = match wanted {
             Declaration::Vhost { name, metadata } => (
@@ -146,7 +146,7 @@ impl QueueTopology {
     /// The change that declaring this queue would make, so that a form can check it and its rights beforehand.
     ///
     /// # Errors
-    /// An argument is refused.
+    /// An argument is rejected.
     pub fn preview_queue(&self, wanted: &QueueDeclaration) -> Result<TopologyChange, TopologyError> {
         let change = wanted.change()?.at_level3();
         self.cluster.image().check_order(&wanted.vhost, &change)?;
@@ -182,7 +182,7 @@ impl QueueTopology {
     /// The caller calls [`node_cluster::Cluster::spread`] after the last one.
     ///
     /// # Errors
-    /// Refused, or the controller cannot be reached for about a minute.
+    /// Rejected, or the controller cannot be reached for about a minute.
     pub async fn commit_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), TopologyFailure> {
         for attempt in 1.. {
             match self.commit(caller, command.clone()).await {

@@ -146,7 +146,7 @@ impl QueueTopology {
     /// Deletes a policy.
     ///
     /// # Errors
-    /// Refused, or the controller cannot be reached.
+    /// Rejected, or the controller cannot be reached.
     pub async fn drop_policy(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
         self.change(caller, vhost, TopologyChange::DropPolicy { name: name.to_owned() }).await
     }

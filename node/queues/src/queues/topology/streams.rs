@@ -87,7 +87,7 @@ impl StreamDeclaration {
         }))
     }
 
-    /// Refuses what no client could have made.
+    /// Rejects what no client could have made.
     fn check(&self) -> Result<(), DeclarationError> {
         let Some(rules) = &self.rules else {
             let is_reachable = self.vhost == DEFAULT_VHOST;

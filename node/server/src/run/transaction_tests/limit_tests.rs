@@ -1,5 +1,5 @@
 //! Transactions at a limit: a full disk, a full shard, and many or long aborted transactions.
-use model::machine::TransactionRefusal;
+use model::machine::TransactionRejection;
 use model::record::BatchKind::{Data, Marker};
 use model::transaction::End;
 use node_base::Error as LogError;
@@ -21,7 +21,7 @@ async fn write_and_abort(handles: &NodeHandles, sequence: i32, value: &[u8]) -> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_refuses_a_batch_but_not_the_end() {
+async fn a_full_disk_rejects_a_batch_but_not_the_end() {
     let disk = SimDisk::new(1);
     let node = serving(disk.clone()).await;
     let mut client = Client::new(&node, true).await;
@@ -39,7 +39,7 @@ async fn a_full_disk_refuses_a_batch_but_not_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn too_many_aborted_transactions_refuse_new_ones_until_a_pass_that_needs_no_checkpoint() {
+async fn too_many_aborted_transactions_reject_new_ones_until_a_pass_that_needs_no_checkpoint() {
     let node = serving(SimDisk::new(1)).await;
     let mut client = Client::new(&node, true).await;
     let handles = node.handles().clone();
@@ -49,7 +49,7 @@ async fn too_many_aborted_transactions_refuse_new_ones_until_a_pass_that_needs_n
     for sequence in 0..40 {
         write_and_abort(&handles, sequence, b"void").await.unwrap();
     }
-    let too_many = LogError::Rejected(TransactionRefusal::TooMany.into());
+    let too_many = LogError::Rejected(TransactionRejection::TooMany.into());
     assert_eq!(write_and_abort(&handles, 40, b"void").await, Err(too_many));
     assert_eq!(client.send(ID, 0, 1).await, Ok(81), "an open transaction goes on");
     client.end(Outcome::Commit).await.unwrap();

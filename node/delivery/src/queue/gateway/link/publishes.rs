@@ -170,7 +170,7 @@ fn published(
                 again.push(one);
                 continue;
             }
-            Err(Unpublished::Id(refusal)) => Err(PublishError::Id(refusal)),
+            Err(Unpublished::Id(rejection)) => Err(PublishError::Id(rejection)),
             Err(Unpublished::Full) => Err(PublishError::Rejected),
             Err(Unpublished::Failed(why)) => Err(PublishError::Unavailable(why)),
         };

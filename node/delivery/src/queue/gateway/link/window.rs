@@ -1,6 +1,6 @@
 //! The publish requests that a link has in flight (ADR 061).
 //!
-//! Each request names its predecessor in flight, and the leader refuses a request whose predecessor it has not
+//! Each request names its predecessor in flight, and the leader rejects a request whose predecessor it has not
 //! submitted. Responses are handled in the order of the requests.
 //!
 //! Invariants: all requests in flight went to one leader in one term. After a failure, the link sends nothing until
@@ -18,7 +18,7 @@ use crate::queue::gateway::{WINDOW_BYTES, WINDOW_MESSAGES};
 /// No request follows one that has been in flight for this long. The leader is probably gone, and the outcome of every
 /// further request would be unknown too.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a link sends one request at a time after a pipelined request has failed. A leader refuses such requests
+/// How long a link sends one request at a time after a pipelined request has failed. A leader rejects such requests
 /// while it appends in rounds, as it does if a policy makes the queue reject publishes when full.
 const PIPELINING_DELAY: Duration = Duration::from_secs(1);
 
@@ -132,7 +132,7 @@ mod tests {
         window
     }
 
-    fn refuse(window: &mut PublishWindow) -> Vec<usize> {
+    fn reject(window: &mut PublishWindow) -> Vec<usize> {
         let request = window.pop().unwrap();
         window.resend(request.sequence, request.messages).iter().map(|one| one.message.batch.len()).collect()
     }
@@ -164,8 +164,8 @@ mod tests {
     async fn refused_messages_are_resent_in_order_after_the_last_response() {
         let mut window = three_requests();
         window.pop();
-        assert!(refuse(&mut window).is_empty());
-        assert_eq!(refuse(&mut window), [2, 3]);
+        assert!(reject(&mut window).is_empty());
+        assert_eq!(reject(&mut window), [2, 3]);
         assert_eq!(window.next_sequence().after, None);
 
         send(&mut window, 1, 1);
@@ -177,8 +177,8 @@ mod tests {
         let mut window = three_requests();
         let doubt = Some(Doubt { term: TERM, until: Instant::now(), why: "reset".to_owned() });
         window.requests[1].messages[0].doubt.clone_from(&doubt);
-        refuse(&mut window);
-        refuse(&mut window);
+        reject(&mut window);
+        reject(&mut window);
         assert_eq!(window.failed[0].doubt, doubt);
         assert!(!window.is_open(LEADER, TERM, Instant::now()));
     }

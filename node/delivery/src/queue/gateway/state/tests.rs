@@ -41,7 +41,7 @@ fn a_departure_completes_when_the_last_settlement_is_committed_and_the_leader_ha
 }
 
 #[test]
-fn a_refusal_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_one() {
+fn a_rejection_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_one() {
     let (mut state, number) = holding();
     state.synced(&SyncReport { consumers: vec![number], ..report(1) }, None);
     let mut lost = state.watch_loss(number);

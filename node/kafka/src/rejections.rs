@@ -3,9 +3,9 @@
 //! and send batches of unknown outcome as new ones.
 //!
 //! A partition keeps the order of a producer that it knows, but accepts any sequence number from a *new* producer. If
-//! it stored that producer's second batch first, librdkafka would report the refused first batch as delivered too.
+//! it stored that producer's second batch first, librdkafka would report the rejected first batch as delivered too.
 //!
-//! Invariants: no batch of a new producer overtakes a refused one, however late it arrives. The connection closes
+//! Invariants: no batch of a new producer overtakes a rejected one, however late it arrives. The connection closes
 //! rather than forget such a gap, and its client then sends all unacknowledged batches again in order.
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -21,8 +21,8 @@ use wire::kafka::{ErrorCode, Uuid};
 use super::errors::KafkaError;
 
 const PARTITIONS_MAX: usize = 10_000;
-/// How long after a refusal every batch for its partition is refused too. This is shorter than clients wait before they
-/// retry, and keeps the order of most batches that have no sequence numbers. No guarantee depends on it.
+/// How long after a rejection every batch for its partition is rejected too. This is shorter than clients wait before
+/// they retry, and keeps the order of most batches that have no sequence numbers. No guarantee depends on it.
 const ON_ITS_WAY: Duration = Duration::from_millis(50);
 /// The answers whose cause may have passed by the next batch.
 const PASSING: [ErrorCode; 7] = [
@@ -50,7 +50,7 @@ impl Key {
 /// Why one partition's batch was not appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failure {
-    pub(super) refusal: KafkaError,
+    pub(super) rejection: KafkaError,
     /// The leader to go to instead, if that is the reason.
     pub(super) leader: Option<Leader>,
     /// The failure is that of an earlier batch.
@@ -58,20 +58,20 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    pub(super) fn new(refusal: KafkaError, leader: Option<Leader>) -> Self {
-        Self { refusal, leader, is_repeated: false }
+    pub(super) fn new(rejection: KafkaError, leader: Option<Leader>) -> Self {
+        Self { rejection, leader, is_repeated: false }
     }
 
     /// Whether the batch has left a gap that its client will fill by sending it again.
     fn leaves_gap(&self) -> bool {
-        PASSING.contains(&self.refusal.code) && !self.is_repeated && !planted::is(Bug::RefusalOvertaken)
+        PASSING.contains(&self.rejection.code) && !self.is_repeated && !planted::is(Bug::RefusalOvertaken)
     }
 }
 
 struct Refused {
     failure: Failure,
     answered: Option<Instant>,
-    /// How many more batches an idempotent producer may have sent before it read the refusal.
+    /// How many more batches an idempotent producer may have sent before it read the rejection.
     behind: usize,
 }
 
@@ -102,7 +102,7 @@ impl Gaps {
     }
 
     fn note(&mut self, key: Key, batch: &BatchFacts, failure: &Failure) {
-        if PASSING.contains(&failure.refusal.code) {
+        if PASSING.contains(&failure.rejection.code) {
             let producer = (batch.producer_id, batch.producer_epoch);
             let next_sequence = batch.base_sequence.wrapping_add(batch.record_count) & i32::MAX;
             self.0.insert(
@@ -114,7 +114,7 @@ impl Gaps {
 }
 
 #[derive(Default)]
-pub(super) struct Refusals {
+pub(super) struct Rejections {
     recent: BTreeMap<Key, Refused>,
     /// The gaps in the order in which batches are appended.
     unappended: Gaps,
@@ -124,7 +124,7 @@ pub(super) struct Refusals {
     pub(super) awaits_new_producer: bool,
 }
 
-impl Refusals {
+impl Rejections {
     /// Call it once for each request. Returns false if the connection has too many gaps to continue.
     pub(super) fn make_room(&mut self) -> bool {
         if self.recent.len() >= PARTITIONS_MAX {
@@ -156,7 +156,7 @@ impl Refusals {
         self.unappended.note(key, batch, failure);
     }
 
-    /// Queues a batch with `append`, unless another batch for its partition has just been refused.
+    /// Queues a batch with `append`, unless another batch for its partition has just been rejected.
     pub(super) fn unless_behind<T>(
         &mut self,
         key: Key,
@@ -178,11 +178,11 @@ impl Refusals {
         }
         let Some(refused) = self.recent.get_mut(&key) else { return outcome };
 
-        let outcome = outcome.map_err(|failure| match failure.refusal.code {
+        let outcome = outcome.map_err(|failure| match failure.rejection.code {
             ErrorCode::OutOfOrderSequenceNumber => refused.failure.clone(),
             _ => failure,
         });
-        // A refusal that is not answered yet belongs to a later batch.
+        // A rejection that is not answered yet belongs to a later batch.
         refused.behind -= usize::from(refused.answered.is_some());
         if refused.behind == 0 {
             self.recent.remove(&key);
@@ -228,68 +228,68 @@ mod tests {
     }
 
     fn code(outcome: Result<(), Failure>) -> ErrorCode {
-        outcome.err().map_or(ErrorCode::None, |failure| failure.refusal.code)
+        outcome.err().map_or(ErrorCode::None, |failure| failure.rejection.code)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_batch_is_appended_until_the_client_can_have_read_a_refusal() {
-        let mut refusals = Refusals::default();
-        let first = refusals.unless_behind(KEY, || failed(NotLeaderOrFollower));
+    async fn no_batch_is_appended_until_the_client_can_have_read_a_rejection() {
+        let mut rejections = Rejections::default();
+        let first = rejections.unless_behind(KEY, || failed(NotLeaderOrFollower));
         tokio::time::advance(100 * ON_ITS_WAY).await;
-        let second = refusals.unless_behind(KEY, || Ok(()));
-        assert_eq!(code(refusals.unless_behind(Key(2), || Ok(()))), ErrorCode::None);
+        let second = rejections.unless_behind(KEY, || Ok(()));
+        assert_eq!(code(rejections.unless_behind(Key(2), || Ok(()))), ErrorCode::None);
 
-        assert_eq!(code(refusals.answer(KEY, first)), NotLeaderOrFollower);
-        assert_eq!(code(refusals.unless_behind(KEY, || Ok(()))), NotLeaderOrFollower);
+        assert_eq!(code(rejections.answer(KEY, first)), NotLeaderOrFollower);
+        assert_eq!(code(rejections.unless_behind(KEY, || Ok(()))), NotLeaderOrFollower);
         tokio::time::advance(ON_ITS_WAY).await;
-        assert_eq!(code(refusals.answer(KEY, second)), NotLeaderOrFollower);
-        assert_eq!(code(refusals.unless_behind(KEY, || Ok(()))), ErrorCode::None);
+        assert_eq!(code(rejections.answer(KEY, second)), NotLeaderOrFollower);
+        assert_eq!(code(rejections.unless_behind(KEY, || Ok(()))), ErrorCode::None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_sequence_error_between_two_refusals_repeats_them() {
-        let mut refusals = Refusals::default();
-        assert_eq!(code(refusals.answer(KEY, failed(NotLeaderOrFollower))), NotLeaderOrFollower);
+    async fn a_sequence_error_between_two_rejections_repeats_them() {
+        let mut rejections = Rejections::default();
+        assert_eq!(code(rejections.answer(KEY, failed(NotLeaderOrFollower))), NotLeaderOrFollower);
         tokio::time::advance(ON_ITS_WAY).await;
-        let third = refusals.unless_behind(KEY, || failed(NotLeaderOrFollower));
-        assert_eq!(code(refusals.answer(KEY, failed(OutOfOrderSequenceNumber))), NotLeaderOrFollower);
-        assert_eq!(code(refusals.answer(KEY, third)), NotLeaderOrFollower);
+        let third = rejections.unless_behind(KEY, || failed(NotLeaderOrFollower));
+        assert_eq!(code(rejections.answer(KEY, failed(OutOfOrderSequenceNumber))), NotLeaderOrFollower);
+        assert_eq!(code(rejections.answer(KEY, third)), NotLeaderOrFollower);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_new_producer_fills_its_gap_first_or_gives_it_up() {
-        let mut refusals = Refusals::default();
+        let mut rejections = Rejections::default();
         let mut send = async |base_sequence: i32, outcome: Result<(), Failure>| {
             tokio::time::advance(Duration::from_secs(3_600)).await;
             let batch = BatchFacts { base_sequence, ..model::record::sample_facts(2, 0) };
-            let queued = refusals.unless_behind_gap(KEY, &batch, || outcome);
-            code(refusals.answer(KEY, queued))
+            let queued = rejections.unless_behind_gap(KEY, &batch, || outcome);
+            code(rejections.answer(KEY, queued))
         };
         for resent in [0, 2] {
             send(0, failed(NotLeaderOrFollower)).await;
             assert_eq!([send(2, Ok(())).await, send(4, Ok(())).await], [NotLeaderOrFollower; 2]);
             assert_eq!(send(resent, Ok(())).await, ErrorCode::None);
         }
-        assert!(refusals.awaits_new_producer);
+        assert!(rejections.awaits_new_producer);
     }
 
     #[test]
     fn a_connection_with_too_many_gaps_cannot_continue() {
-        let mut refusals = Refusals::default();
+        let mut rejections = Rejections::default();
         let failure = failed(NotLeaderOrFollower).unwrap_err();
         for key in 0..PARTITIONS_MAX as u64 {
-            assert!(refusals.make_room());
-            refusals.note_gap(Key(key), &model::record::sample_facts(1, 0), &failure);
+            assert!(rejections.make_room());
+            rejections.note_gap(Key(key), &model::record::sample_facts(1, 0), &failure);
         }
-        assert!(!refusals.make_room());
+        assert!(!rejections.make_room());
     }
 
     #[test]
     fn no_batch_is_acknowledged_before_the_retry_of_the_preceding_one() {
-        let mut refusals = Refusals::default();
+        let mut rejections = Rejections::default();
         let mut answer = |base_sequence: i32, outcome: Result<(), Failure>| {
             let batch = BatchFacts { base_sequence, ..model::record::sample_facts(2, 0) };
-            code(refusals.acknowledge_in_order(KEY, &batch, outcome))
+            code(rejections.acknowledge_in_order(KEY, &batch, outcome))
         };
         answer(0, failed(NotLeaderOrFollower));
         assert_eq!([2, 4].map(|sequence| answer(sequence, Ok(()))), [NotLeaderOrFollower; 2]);
@@ -300,9 +300,9 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_error_behind_a_refusal_repeats_it_for_one_window_of_batches() {
-        let mut refusals = Refusals::default();
-        let mut answer = |error| code(refusals.answer(KEY, failed(error)));
+    fn a_sequence_error_behind_a_rejection_repeats_it_for_one_window_of_batches() {
+        let mut rejections = Rejections::default();
+        let mut answer = |error| code(rejections.answer(KEY, failed(error)));
         assert_eq!(answer(OutOfOrderSequenceNumber), OutOfOrderSequenceNumber);
         answer(NotLeaderOrFollower);
         for _ in 0..PRODUCER_BATCHES_KEPT {

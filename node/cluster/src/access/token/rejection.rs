@@ -6,7 +6,7 @@ use crate::access::remedy::argument;
 
 /// A field `issuer` is the name of a section `[oauth.NAME]`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TokenRefusal {
+pub enum TokenRejection {
     #[error("the token is larger than {TOKEN_BYTES_MAX} bytes")]
     TooLarge,
     #[error("the token is not a supported JWT: {0}")]

@@ -52,16 +52,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_travel_as_the_texts_of_released_builds() {
-        for (refusal, text) in [
+    fn rejections_travel_as_the_texts_of_released_builds() {
+        for (rejection, text) in [
             (RemoteError::NotController, "this node does not lead the controller"),
             (RemoteError::NotLeader, "the partition's leader is changing; try again"),
             (RemoteError::GroupHasMembers, "the group has members; stop its consumers first"),
             (RemoteError::NoSuchGroup, "there is no such group"),
             (RemoteError::failed("the disk is full"), "the disk is full"),
         ] {
-            assert_eq!(refusal.encode(), text);
-            assert_eq!(RemoteError::decode(text.as_bytes()), refusal);
+            assert_eq!(rejection.encode(), text);
+            assert_eq!(RemoteError::decode(text.as_bytes()), rejection);
         }
     }
 }

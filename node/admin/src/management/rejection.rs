@@ -66,13 +66,13 @@ impl From<TopologyError> for ApiError {
 }
 
 impl From<access::AccessError> for ApiError {
-    fn from(refusal: access::AccessError) -> Self {
-        match refusal {
+    fn from(rejection: access::AccessError) -> Self {
+        match rejection {
             access::AccessError::LoginRequired | access::AccessError::WrongLogin => {
-                Self::new(refusal.status(), "Login failed")
+                Self::new(rejection.status(), "Login failed")
             }
-            access::AccessError::Role(_) => Self::new(StatusCode::UNAUTHORIZED, refusal.to_string()),
-            _ => Self::new(refusal.status(), refusal.to_string()),
+            access::AccessError::Role(_) => Self::new(StatusCode::UNAUTHORIZED, rejection.to_string()),
+            _ => Self::new(rejection.status(), rejection.to_string()),
         }
     }
 }
@@ -92,7 +92,7 @@ impl From<controller::Error> for ApiError {
 impl From<NotSecured> for ApiError {
     fn from(why: NotSecured) -> Self {
         match why {
-            NotSecured::Access(refusal) => refusal.into(),
+            NotSecured::Access(rejection) => rejection.into(),
             NotSecured::Refused(refused) => refused.into(),
             other => Self::unavailable(other.to_string()),
         }

@@ -8,17 +8,17 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// How many connections may be getting an error response at a time. Each holds a file descriptor.
 const RESPONDING_MAX: usize = 16;
 
-pub(super) struct Refusals {
+pub(super) struct Rejections {
     responding: Arc<Semaphore>,
     logged: LogLimit,
 }
 
-impl Refusals {
+impl Rejections {
     pub(super) fn new() -> Self {
         Self { responding: Arc::new(Semaphore::new(RESPONDING_MAX)), logged: LogLimit::default() }
     }
 
-    /// Counts a refusal. If a log line is due, returns the number of refusals since the last one.
+    /// Counts a rejection. If a log line is due, returns the number of rejections since the last one.
     pub(super) fn count(&self, reason: &str) -> Option<u64> {
         self.logged.count(reason)
     }
