@@ -9,11 +9,11 @@ pub mod locks;
 pub mod logins;
 pub mod nats;
 pub mod operation;
+pub mod permissions;
 pub mod probes;
 pub mod progress;
 pub mod queues;
 pub mod quotas;
-pub mod rights;
 pub mod shares;
 pub mod streams;
 pub mod table;
@@ -35,8 +35,8 @@ use groups::{Groups, Outcome};
 use logins::{Attempt, Credential, Logins};
 use nats::Nats;
 use operation::{Action, Kind, Operation};
+use permissions::Decision;
 use queues::{Queues, Settled, Verdict};
-use rights::Decision;
 use streams::Streams;
 use table::Table;
 
@@ -314,10 +314,10 @@ impl History {
     /// Records what a node has let the tenant do.
     pub fn decision(&mut self, decision: Decision) {
         self.mix(decision.until, &format!("{decision:?}"));
-        if self.logins.rights.rules_of(&decision).is_some() {
+        if self.logins.permissions.rules_of(&decision).is_some() {
             self.count(if decision.is_admitted { "tenant admitted" } else { "tenant refused" });
         }
-        self.logins.rights.decisions.push(decision);
+        self.logins.permissions.decisions.push(decision);
     }
 
     /// Appends an event of a client's operation.

@@ -97,7 +97,7 @@ pub struct Password {
 impl Password {
     /// The login of the workload. It is in `amqp.users`, and in a closed run also a user of the cluster.
     pub const WORKLOAD: Self = Self { user: 0, number: 0 };
-    /// The user whose rights change in a closed run.
+    /// The user whose permissions change in a closed run.
     pub const TENANT: Self = Self { user: u32::MAX, number: 0 };
 
     /// The user's name.

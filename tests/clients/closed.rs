@@ -191,7 +191,7 @@ fn kafka_acls_adds_lists_and_removes(node: &Closed) {
     acls(&format!("--add --consumer --group kc {whose}"));
     assert_eq!(succeeds(&mut consume(), ""), "hello\n");
 
-    // MATCH finds the rules for the prefixes of a name, and none of those that rights.py makes meanwhile.
+    // MATCH finds the rules for the prefixes of a name, and none of those that permissions.py makes meanwhile.
     let listed = acls("--list --topic kcat --resource-pattern-type match");
     let mut rules: Vec<&str> = listed.lines().map(str::trim).filter(|line| line.starts_with("(principal=")).collect();
     rules.sort_unstable();

@@ -5,7 +5,7 @@
 mod acl;
 mod change;
 mod grant;
-mod right;
+mod permission;
 mod rules;
 mod section;
 #[cfg(test)]
@@ -22,7 +22,7 @@ use crate::named::is_default;
 pub use acl::{ANY, Acl, Asker, USER_TYPE};
 pub use change::{Presence, SecurityChange, Update, UserChange};
 pub use grant::{Grant, GrantPlace};
-pub use right::{CLUSTER_NAME, DEFAULT_EXCHANGE, Kind, Operation, Resource, Right};
+pub use permission::{CLUSTER_NAME, DEFAULT_EXCHANGE, Kind, Operation, Permission, Resource};
 pub use rules::Rules;
 pub(super) use section::{drop_grants_in, secure};
 pub use user::{Algorithm, Nkey, Password, Role, SaltedHash, ScramKeys, TokenBinding, User, check_user_name};
@@ -65,7 +65,7 @@ pub struct Switches {
     pub login_required: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub authorization: Authorization,
-    /// A closed cluster also rejects what lacks only a strict right (ADR 021). Storage level 5.
+    /// A closed cluster also rejects what lacks only a strict permission (ADR 021). Storage level 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_strict: bool,
 }
@@ -99,7 +99,7 @@ impl Switches {
         self.login_required || self.authorization == Authorization::Closed
     }
 
-    /// Whether the cluster is closed, and yet serves what lacks only a strict right.
+    /// Whether the cluster is closed, and yet serves what lacks only a strict permission.
     pub fn is_lenient(self) -> bool {
         self.authorization == Authorization::Closed && !self.is_strict
     }

@@ -1,4 +1,4 @@
-//! What the rules of a cursor say of an ephemeral consumer, as far as its rights and its name depend on it.
+//! What the rules of a cursor say of an ephemeral consumer, as far as its permissions and its name depend on it.
 //! Never: read by apply.
 
 use serde_json::Value;
@@ -10,7 +10,7 @@ pub struct Ephemeral {
     pub has_acks: bool,
     /// The user that has made the consumer, if its client had logged in.
     pub maker: Option<String>,
-    /// The maker had no right to the name, so a durable consumer or a group of that name replaces the consumer.
+    /// The maker had no permission to the name, so a durable consumer or a group of that name replaces the consumer.
     pub yields_name: bool,
 }
 

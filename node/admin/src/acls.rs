@@ -6,7 +6,7 @@ use axum::{Extension, Json};
 use model::controller::security::{ANY, Acl, Asker, Authorization, Kind, Operation, Resource, SecurityChange};
 use model::controller::topology::DEFAULT_VHOST;
 use node_cluster::access::Caller;
-use node_cluster::{Decision, MissingRight};
+use node_cluster::{Decision, MissingPermission};
 use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -142,12 +142,12 @@ pub async fn set_mode(
 #[utoipa::path(get, path = "/v1/acls/missing", tag = "security", operation_id = "list_missing_rights",
     responses((status = 200,
         description = "The permissions found missing since the mode was last `open`, sorted by user",
-        body = Vec<MissingRight>,
+        body = Vec<MissingPermission>,
         headers(("flotilla-incomplete" = String, description = "Names the nodes that do not respond, if any"))),
         (status = "default", description = "The caller is not an administrator", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn missing(State(handles): State<NodeHandles>) -> GatheredJson<MissingRight> {
-    GatheredJson(handles.cluster.security().missing_rights().await)
+pub async fn missing(State(handles): State<NodeHandles>) -> GatheredJson<MissingPermission> {
+    GatheredJson(handles.cluster.security().missing_permissions().await)
 }
 
 /// Checks whether a user may perform an operation when authorization is enabled, and explains the decision

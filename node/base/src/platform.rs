@@ -80,7 +80,8 @@ pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {
         None
     }
 
-    /// Whether the other end is the program that runs this node. No socket may say so: that program has all rights.
+    /// Whether the other end is the program that runs this node. No socket may say so: that program has all
+    /// permissions.
     fn is_in_process(&self) -> bool {
         false
     }

@@ -8,7 +8,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use model::controller::security::{ANY, Acl, Authorization, CLUSTER_NAME, Kind, Operation, USER_TYPE};
 use node_admin::{AclEntry, GrantEntry, SecurityReport};
-use node_cluster::{Decision, MissingRight};
+use node_cluster::{Decision, MissingPermission};
 use node_services::monitor::Finding;
 use node_tools::output::{Format, note, print, table, warn};
 use node_tools::{delete, get, post, segment};
@@ -322,7 +322,7 @@ async fn check(address: &str, format: Format, asked: &Question) -> anyhow::Resul
 
 async fn missing(address: &str, format: Format) -> anyhow::Result<()> {
     let response = get(address, "/v1/acls/missing").await?;
-    let missing: Vec<MissingRight> = response.json()?;
+    let missing: Vec<MissingPermission> = response.json()?;
     print(format, &missing, |missing| script(missing))?;
 
     response.lacks.iter().for_each(warn);
@@ -337,13 +337,13 @@ async fn missing(address: &str, format: Format) -> anyhow::Result<()> {
 
 /// Each command stands below comments that say what it is for. Some shells run a pasted comment, so the names in it
 /// keep only harmless signs. A topic permission sorts before the grant that it narrows.
-fn script(missing: &[MissingRight]) -> String {
+fn script(missing: &[MissingPermission]) -> String {
     let only =
         |text: &str, signs: &str| text.replace(|sign: char| !sign.is_alphanumeric() && !signs.contains(sign), "?");
     let one_line =
         |text: &str| text.replace(|sign: char| sign.is_control() || (sign.is_whitespace() && sign != ' '), "?");
     let mut by_command = BTreeMap::<_, String>::new();
-    for MissingRight { user, address, action, why, served, command, warning, .. } in missing {
+    for MissingPermission { user, address, action, why, served, command, warning, .. } in missing {
         // The names of an entry with a command hold no quote, so a pattern's `>` stays within quotes.
         let action = only(action, if command.is_some() { " '._-/@:*#>" } else { " '._-/@:*#" });
         let why = one_line(why);

@@ -29,7 +29,7 @@ impl Client {
         let listed = self.ask_brokers(&unfinished).await.into_iter().flat_map(|response| response.transaction_states);
         let ids: BTreeMap<i64, String> =
             listed.map(|one| (one.producer_id, one.transactional_id.to_string())).collect();
-        // The next request needs a right that describing a topic does not, and a rejection would be logged.
+        // The next request needs a permission that describing a topic does not, and a rejection would be logged.
         if ids.is_empty() {
             return Vec::new();
         }

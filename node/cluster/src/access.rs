@@ -12,13 +12,13 @@
 //!
 //! # Authorization
 //! The node that the client is connected to calls `Access::authorize`, and other modules act only on the returned
-//! `Permit` (ADR 021). `rights` lists the rights that a request needs, and `verdict` finds the role, ACL or grant that
-//! decides. A caller caches its permissions until the security settings change. Consumers, waiting fetches and tails
-//! are then authorized again.
+//! `Permit` (ADR 021). `permissions` lists the permissions that a request needs, and `verdict` finds the role, ACL or
+//! grant that decides. A caller caches its permissions until the security settings change. Consumers, waiting fetches
+//! and tails are then authorized again.
 //!
 //! A log needs the same ACL through every protocol (`logs`). A cluster that enabled authorization at storage level 4
-//! still serves a client that lacks this ACL, and only lists the missing right, until the operator makes the cluster
-//! *strict* (ADR 021).
+//! still serves a client that lacks this ACL, and only lists the missing permission, until the operator makes the
+//! cluster *strict* (ADR 021).
 //!
 //! # Quotas
 //! Quotas are one table in the image (`model::controller::quotas`, ADR 035). Each node has a *meter* for each rate in
@@ -43,14 +43,14 @@ mod identities;
 mod insecure_clients;
 mod login;
 mod logs;
-mod missing_rights;
+mod missing_permissions;
 mod need;
 mod nkey;
 pub mod passwords;
+mod permissions;
 mod permit;
 mod quota;
 mod remedy;
-mod rights;
 mod strict;
 mod token;
 mod verdict;
@@ -85,13 +85,13 @@ pub use login::{PasswordSource, ScramExchange};
 pub use logs::{beyond_grant, has_topic_keys, on_log, on_stream, on_topic_of, placed};
 pub use need::{AccessKind, RequiredAccess};
 pub use nkey::{log_in_by_nkey, parse_nkey};
+pub use permissions::heartbeat_permissions;
+pub use permissions::{GroupName, TransactionalId};
 pub use permit::*;
 pub(crate) use quota::Meters;
 pub use quota::{Meter, Rate, Throttle};
 pub use remedy::argument;
 pub(crate) use remedy::{Remedy, remedies};
-pub use rights::heartbeat_rights;
-pub use rights::{GroupName, TransactionalId};
 pub use token::{Jwk, Jwt, TokenRejection, Tokens, VerifiedToken};
 pub use token::{Verifier, keep_tokens};
 pub use verdict::AccessDecision;
@@ -160,7 +160,7 @@ struct Inner {
     expiries: expiry::Expiries,
     insecure_clients: Arc<insecure_clients::InsecureClients>,
     expressions: expressions::Expressions,
-    missing_rights: missing_rights::MissingRights,
+    missing_permissions: missing_permissions::MissingPermissions,
     audit: audit::Audit,
     meters: Arc<Meters>,
 }
@@ -195,7 +195,7 @@ impl Access {
             expiries: expiry::Expiries::default(),
             insecure_clients: Arc::default(),
             expressions: expressions::Expressions::default(),
-            missing_rights: missing_rights::MissingRights::default(),
+            missing_permissions: missing_permissions::MissingPermissions::default(),
             audit: audit::Audit::default(),
             meters: Arc::default(),
         })))
@@ -317,7 +317,7 @@ impl Access {
                 }
             }
             if security.switches.authorization == Authorization::Open {
-                self.0.missing_rights.clear();
+                self.0.missing_permissions.clear();
             }
             self.peers.directory().require_secret(self.switches().requires_login());
             self.0.changes.send_if_modified(|last| std::mem::replace(last, security.changes) != security.changes);
@@ -352,8 +352,8 @@ impl Access {
             has_certificate: self.tls_server().is_some(),
             certificate_fault: self.certificate_fault(),
             visitors: self.0.insecure_clients.list(),
-            lacks: self.0.missing_rights.list(),
-            has_forgotten_lacks: self.0.missing_rights.has_forgotten(),
+            lacks: self.0.missing_permissions.list(),
+            has_forgotten_lacks: self.0.missing_permissions.has_forgotten(),
             issuers: self.tokens().reports(),
         }
     }

@@ -42,7 +42,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use model::controller::Image;
-use model::controller::security::{Operation, Resource, Right};
+use model::controller::security::{Operation, Permission, Resource};
 use node_base::Base;
 
 use crate::access::{Access, Alter, Caller, Forbidden, Guarded, Permit};
@@ -65,7 +65,7 @@ pub use node_base::rpc::peer_requests::{Channels, DiskContents, Member, NodeStat
 pub use operations::{DrainPlan, NotBegun, Operations, Planner, Reassignments, check_added_replicas};
 pub use replicas::{Difference, Digests, LocalReplicas, repair};
 pub use reports::*;
-pub use security::{ClusterSecurity, Decision, MissingRight, NotSecured, Secured, SecuritySwitch, SwitchChange};
+pub use security::{ClusterSecurity, Decision, MissingPermission, NotSecured, Secured, SecuritySwitch, SwitchChange};
 pub use settings::{ClusterSettings, ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
 pub use topics::{Topics, random_topic_id};
 pub use verdict::{Judge, Outage, OutageWatch, is_withdrawn};
@@ -198,7 +198,7 @@ impl Cluster {
 }
 
 impl Guarded for Cluster {
-    fn rights<'a>(&'a self, operation: Operation, _: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, operation: Operation, _: &'a Image) -> Vec<Permission<'a>> {
         vec![operation.on(Resource::CLUSTER)]
     }
 }

@@ -21,7 +21,7 @@ use crate::access::{self, Access, Caller, Permit, RequiredAccess, check_expressi
 use crate::metadata::outcome;
 use crate::{Connections, Metadata};
 
-pub use authorization::{Decision, MissingRight};
+pub use authorization::{Decision, MissingPermission};
 
 const SET_A_SECRET: &str = "set cluster.secret on every node first, without cluster.secret_accepted = \"none\"";
 

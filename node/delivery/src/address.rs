@@ -1,9 +1,9 @@
-//! The handles by which callers address a log and its named cursors, and the rights needed to use them.
+//! The handles by which callers address a log and its named cursors, and the permissions needed to use them.
 //!
-//! The rights are Kafka's: a log is authorized as a topic, and a cursor also as a consumer group of the same name.
+//! The permissions are Kafka's: a log is authorized as a topic, and a cursor also as a consumer group of the same name.
 use std::sync::Arc;
 
-use model::controller::security::{Operation, Resource, Right};
+use model::controller::security::{Operation, Permission, Resource};
 use model::controller::topology::Queue;
 use model::controller::{Image, Topic};
 use model::{GroupId, PartitionIndex};
@@ -65,18 +65,19 @@ impl NamedCursor {
 }
 
 impl Guarded for StreamHandle {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         on_log(&self.0, operation, image)
     }
 }
 
-/// Besides the right on the group, describing a cursor needs `Describe` on its log, and any other use needs `Read`.
+/// Besides the permission on the group, describing a cursor needs `Describe` on its log, and any other use needs
+/// `Read`.
 impl Guarded for NamedCursor {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         let reading = if operation == Operation::Describe { operation } else { Operation::Read };
-        let mut rights = self.stream.rights(reading, image);
-        rights.push(operation.on(on_stream(Resource::group(&self.name), self.stream.queue())));
-        rights
+        let mut permissions = self.stream.permissions(reading, image);
+        permissions.push(operation.on(on_stream(Resource::group(&self.name), self.stream.queue())));
+        permissions
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use model::controller::Image;
 use model::controller::features::SHARE_VERSION;
-use model::controller::security::{Operation, Right};
+use model::controller::security::{Operation, Permission};
 use model::coordinator::share::{ShareChange, ShareCommand, ShareGroup, ShareSummary};
 use model::coordinator::{Beat, Beaten, Code, Command, Group, Migration, Reply, Who};
 use model::level::Level;
@@ -13,7 +13,7 @@ use model::named::Named;
 use node_base::PeerCallError;
 use node_base::router::shard::GroupRequest;
 use node_base::rpc::requests;
-use node_cluster::access::{Describe, GroupName, Guarded, Permit, Read, heartbeat_rights};
+use node_cluster::access::{Describe, GroupName, Guarded, Permit, Read, heartbeat_permissions};
 
 use crate::{CoordinatorError, GroupHeartbeat, Groups};
 
@@ -41,8 +41,8 @@ pub struct ShareHeartbeat {
 }
 
 impl Guarded for ShareHeartbeat {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        heartbeat_rights(self.who.rights(operation, image), self.names.as_deref())
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        heartbeat_permissions(self.who.permissions(operation, image), self.names.as_deref())
     }
 }
 
@@ -110,7 +110,7 @@ impl Groups {
         Ok(self.ask_share_group(group, None).await?.ok())
     }
 
-    /// Changes a share group from any node, and returns the group after that. The caller has checked the rights.
+    /// Changes a share group from any node, and returns the group after that. The caller has checked the permissions.
     #[doc(hidden)]
     pub async fn change_share_group(&self, group: &str, change: ShareChange) -> Result<ShareSummary, ShareGroupError> {
         Ok(self.ask_share_group(group, Some(change)).await?.map_err(CoordinatorError::Refused)?)

@@ -157,7 +157,7 @@ pub trait Source {
         Ok(())
     }
 
-    /// Checks the right to write these logs and groups at the source, without changing them.
+    /// Checks the permission to write these logs and groups at the source, without changing them.
     async fn prepare_way_back(&self, _logs: &BTreeSet<String>, _groups: &BTreeSet<String>) -> Result<()> {
         bail!("records cannot be copied back to this source: use --no-rollback")
     }

@@ -80,7 +80,7 @@ impl Acks {
 
 impl Batch {
     /// Any verdict but an acceptance must be committed before a pull's plan, which would not see it. A pull from an
-    /// ephemeral consumer may need less than the right to acknowledge.
+    /// ephemeral consumer may need less than the permission to acknowledge.
     fn can_be_carried(&self, client: &Client) -> bool {
         let (stream, name) = self.names.split_once('.').unwrap_or_default();
         let key = (stream.to_owned(), name.to_owned());

@@ -134,7 +134,7 @@ impl Client {
         }
     }
 
-    /// Tells the client that it lacks a right, where no answer can.
+    /// Tells the client that it lacks a permission, where no answer can.
     pub fn violate(&self, subject: &str) {
         self.output.put_line(&error_line(&format!("Permissions Violation for Publish to \"{subject}\"")));
     }

@@ -1,5 +1,5 @@
-//! The way from a consumer to an inbox, for pulls and pushes alike: its rights, its statuses and its heartbeats. The
-//! leader knows what is pending and when it is due; a flow remembers only what its heartbeats say.
+//! The way from a consumer to an inbox, for pulls and pushes alike: its permissions, its statuses and its heartbeats.
+//! The leader knows what is pending and when it is due; a flow remembers only what its heartbeats say.
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! Pushes a consumer's messages to a subscription of its deliver subject, for as long as both exist. The subscriber's
-//! own node takes them, with the subscriber's rights. The members of a deliver group wait in the cursor's wait queue.
+//! own node takes them, with the subscriber's permissions. The members of a deliver group wait in the cursor's wait
+//! queue.
 //! Without a group, only the subscription that holds the consumer's `PushClaim` takes messages, and all receive them.
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ pub async fn run(client: &Client, subscriber: Arc<Subscriber>, id: u64, source: 
             }
             Ok(Ended::Stalled) => sleep(AGAIN).await,
             Err(failure) if failure.is_gone() => break,
-            // A right may be given later, and a full cursor drained.
+            // A permission may be given later, and a full cursor drained.
             Err(_) => sleep(AGAIN).await,
         }
     }

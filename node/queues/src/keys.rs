@@ -85,7 +85,7 @@ impl Keys {
     }
 
     /// Resolves and authorizes the key of a command that changes either a stream or a string (DEL, EXPIRE). Returns
-    /// `None` if the key is not a stream; in that case the right to write is accepted in place of `action`.
+    /// `None` if the key is not a stream; in that case the permission to write is accepted in place of `action`.
     pub fn stream_to_change<A: Action>(
         &self,
         caller: &Caller,
@@ -96,9 +96,10 @@ impl Keys {
             return self.queues.streams().stream_for(caller, action, key);
         }
 
-        // In the authorization mode `Watch`, a caller with neither right is served, and the missing right is listed.
+        // In the authorization mode `Watch`, a caller with neither right is served, and the missing permission is
+        // listed.
         // That right should be `write` if the key may be a string.
-        let has = |operation| self.access.has_rights(caller, operation, &resource(key));
+        let has = |operation| self.access.has_permissions(caller, operation, &resource(key));
         let may_write = self.access.may(caller, Operation::Write, &resource(key));
         if may_write && (has(Operation::Write) || (self.queues.streams().strings_log().is_some() && !has(A::OPERATION)))
         {

@@ -69,7 +69,7 @@ async fn open(
     tokio::select! {
         biased;
         rejection = access.revoked(|| client.may_stay()) => End::Failed(rejection.to_string()),
-        rejection = access.revoked(|| client.channels.check_rights()) => End::Failed(rejection.to_string()),
+        rejection = access.revoked(|| client.channels.check_permissions()) => End::Failed(rejection.to_string()),
         end = Box::pin(converse(stream, &client, stop)) => end,
     }
 }

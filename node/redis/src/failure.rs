@@ -15,8 +15,8 @@ pub const WRONG_LOGIN: &str = "WRONGPASS invalid username-password pair or user 
 pub enum Failure {
     /// The text of an error reply, which begins with its code. Nothing has changed, unless the text says so.
     Refused(String),
-    /// As `Refused`, for a sound command that lacks a right, disk space or room below a bound. Redis would have run it,
-    /// or none of its transaction, so the later changes of a transaction do not run.
+    /// As `Refused`, for a sound command that lacks a permission, disk space or room below a bound. Redis would have
+    /// run it, or none of its transaction, so the later changes of a transaction do not run.
     Denied(String),
     /// Each command has its own reply to these two.
     NoKey,

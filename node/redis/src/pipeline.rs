@@ -82,8 +82,9 @@ impl Job {
         matches!(self.command.kind, Kind::Write | Kind::Publish)
     }
 
-    /// Whether this is an XACK or an XACKDEL whose key exists and whose client has the rights. Any other runs alone:
-    /// what waits in `running` is not always polled, so it must hold no lock, as the check for an absent key does.
+    /// Whether this is an XACK or an XACKDEL whose key exists and whose client has the permissions. Any other runs
+    /// alone: what waits in `running` is not always polled, so it must hold no lock, as the check for an absent key
+    /// does.
     fn is_allowed_ack(&self, client: &Client) -> bool {
         let cursor = |mut words: Words<'_>| client.group(Read, words.name()?, words.name()?);
         match self.command.verb {
@@ -115,12 +116,12 @@ impl Job {
         let is_for_streams = self.command.name.starts_with('x');
         client.confirm_absent(keys, !is_for_streams, self.read_at).await?;
         if is_for_streams && keys.first().is_some_and(|key| client.lacks(key)) {
-            let right = match verb {
+            let permission = match verb {
                 Verb::XAdd => Operation::Write,
                 Verb::XLen | Verb::XInfoGroups | Verb::XInfoConsumers | Verb::XPending => Operation::Describe,
                 _ => Operation::Read,
             };
-            Box::pin(client.keys().reject_strings(&client.caller(), right, Words(keys).names()?)).await?;
+            Box::pin(client.keys().reject_strings(&client.caller(), permission, Words(keys).names()?)).await?;
         }
         Ok(())
     }

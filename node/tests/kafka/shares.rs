@@ -1,4 +1,5 @@
-//! Share groups (KIP-932), tested with raw requests. Here: members, the group among other groups, rights and levels.
+//! Share groups (KIP-932), tested with raw requests. Here: members, the group among other groups, permissions and
+//! levels.
 use model::controller::security::{Authorization, SecurityChange};
 use node::platform::formats::Formats;
 use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, ListGroupsRequest};

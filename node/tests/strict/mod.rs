@@ -149,7 +149,7 @@ fn nats_of_bob(node: &Node, vhost: &str) -> Nats {
     client.connect(json!({"user": format!("{vhost}:bob"), "pass": "pencil"})).unwrap()
 }
 
-/// Whether a request of JetStream succeeds. It may fail only for a right.
+/// Whether a request of JetStream succeeds. It may fail only for a permission.
 #[track_caller]
 fn is_answered(client: &mut Nats, subject: &str, body: &Value) -> bool {
     let answer = client.request(Message::new(&format!("$JS.API.{subject}"), &body.to_string())).unwrap().json();
@@ -174,7 +174,7 @@ async fn an_update_that_ends_a_durable_consumer_sooner_needs_the_right_to_delete
         assert_eq!(puts("audit", "audit", 9), is_lenient);
         assert_eq!(puts("billing", "billing", 1), is_lenient);
         assert_eq!(puts("billing", "", 3), is_lenient);
-        let missing = node.handles().cluster.security().missing_rights().await.rows;
+        let missing = node.handles().cluster.security().missing_permissions().await.rows;
         assert!(missing.iter().any(|one| one.action == "delete group 'audit'" && one.served == is_lenient));
 
         secure(&node, SecurityChange::AddAcl(acl(Delete, Kind::Group, "audit"))).await;

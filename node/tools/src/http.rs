@@ -48,7 +48,7 @@ pub struct Response {
     pub lacks: Option<String>,
 }
 
-/// The node rejects the login or the user's rights, so another try is in vain.
+/// The node rejects the login or the user's permissions, so another try is in vain.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NotAllowed(String);

@@ -20,7 +20,7 @@ use tokio::sync::OnceCell;
 use crate::cluster::{State, View};
 use crate::history::History;
 use crate::history::logins::Credential;
-use crate::history::rights::{Applied, Rules, Terms};
+use crate::history::permissions::{Applied, Rules, Terms};
 use crate::plan::{GRACE, GUARDED, GUARDED_KEY, Password, heal_time, workload_end};
 
 const MARKER: &str = "marker";
@@ -46,7 +46,7 @@ impl RuleMaker {
         for view in views {
             self.note_applied(at, view, history);
         }
-        if !history.logins.rights.has_queue || !(self.next_request..workload_end()).contains(&at) {
+        if !history.logins.permissions.has_queue || !(self.next_request..workload_end()).contains(&at) {
             return;
         }
         let ready = views.iter().filter(|view| view.state == State::Up && view.is_ready());
@@ -62,7 +62,7 @@ impl RuleMaker {
         let number = self.requested.len();
         self.requested.push(rules);
         history.tell(at, format!("rules {number} are requested of node {node}: {rules:?}"));
-        runtime.spawn(set(handles.clone(), rules, number, history.logins.rights.has_key, self.keys.clone()));
+        runtime.spawn(set(handles.clone(), rules, number, history.logins.permissions.has_key, self.keys.clone()));
     }
 
     fn choose(&mut self, may_close: bool) -> Rules {
@@ -84,7 +84,7 @@ impl RuleMaker {
         let Some(image) = view.handles.as_ref().map(|handles| handles.image()) else { return };
         let Some(marker) = image.security().users.get(MARKER) else { return };
         let changes = image.security().changes;
-        let applied = history.logins.rights.applied.entry(view.node).or_default();
+        let applied = history.logins.permissions.applied.entry(view.node).or_default();
         if applied.last().is_none_or(|last| last.changes < changes) {
             let number: usize = marker.tags.first().and_then(|tag| tag.parse().ok()).expect("the tag is a number");
             applied.push(Applied { at, changes, rules: self.requested[number] });

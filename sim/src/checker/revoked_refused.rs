@@ -2,13 +2,13 @@
 //! existed. A node that has not heard of a revocation may go by its old rules.
 
 use crate::history::History;
-use crate::history::rights::Decision;
+use crate::history::permissions::Decision;
 
 pub fn check(history: &History) -> Vec<String> {
-    let rights = &history.logins.rights;
+    let permissions = &history.logins.permissions;
     let mut violations = Vec::new();
-    for decision @ Decision { act, node, from, .. } in rights.decisions.iter().filter(|one| one.is_admitted) {
-        if let Some(rules) = rights.rules_of(decision).filter(|rules| !rules.allow(*act)) {
+    for decision @ Decision { act, node, from, .. } in permissions.decisions.iter().filter(|one| one.is_admitted) {
+        if let Some(rules) = permissions.rules_of(decision).filter(|rules| !rules.allow(*act)) {
             violations.push(format!("node {node} admits {act:?} at {from:?}, against {rules:?}"));
         }
     }
@@ -20,7 +20,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::history::rights::{Act, Applied, Rules, Terms};
+    use crate::history::permissions::{Act, Applied, Rules, Terms};
 
     #[test]
     fn a_revocation_binds_the_node_that_has_applied_it_before_the_request() {
@@ -28,11 +28,11 @@ mod tests {
         let generous = Applied { at: at(1), changes: 1, rules: Rules::GENEROUS };
         let revoked = Applied { at: at(5), changes: 2, rules: Rules { has_grant: false, ..Rules::GENEROUS } };
         let mut history = History::default();
-        history.logins.rights.applied = [(1, vec![generous, revoked]), (2, vec![generous])].into();
+        history.logins.permissions.applied = [(1, vec![generous, revoked]), (2, vec![generous])].into();
 
         for (node, from, violations) in [(1, 2, 0), (1, 4, 0), (1, 5, 1), (2, 5, 0)] {
             let (from, until) = (at(from), at(from + 2));
-            history.logins.rights.decisions =
+            history.logins.permissions.decisions =
                 vec![Decision { act: Act::Consume, node, from, until, is_admitted: true }];
             assert_eq!(check(&history).len(), violations, "node {node} from {from:?}");
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::rights::Rights;
+use super::permissions::Permissions;
 use crate::plan::Password;
 
 /// What a caller shows.
@@ -56,7 +56,7 @@ pub struct Logins {
     pub lives: BTreeMap<Credential, Life>,
     pub attempts: Vec<Attempt>,
     /// What a user may do once it has logged in.
-    pub rights: Rights,
+    pub permissions: Permissions,
 }
 
 impl Logins {

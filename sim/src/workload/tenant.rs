@@ -1,4 +1,4 @@
-//! The tenant of a closed run, whose rights keep changing. At every machine it produces, fetches, publishes and
+//! The tenant of a closed run, whose permissions keep changing. At every machine it produces, fetches, publishes and
 //! consumes, each on a connection that stays open until the node or a fault ends it.
 //! Every message holds the time of its sending: a node cannot have decided to deliver it any earlier.
 
@@ -23,7 +23,7 @@ use super::queues::client::{BEAT, Connection, Event, Forbidden, short};
 use super::read::{FETCH_VERSION, fetch_request, fetched_partition};
 use super::{PAUSE, SharedHistory, now};
 use crate::history::Partition;
-use crate::history::rights::{Act, Decision};
+use crate::history::permissions::{Act, Decision};
 use crate::operator::RoomCalls;
 use crate::plan::{GUARDED, GUARDED_KEY, MACHINES, NODES, Password, workload_end};
 
@@ -39,7 +39,7 @@ pub async fn create_key(calls: &RoomCalls, history: &SharedHistory) {
     while !calls.succeeds(create).await {
         sleep(PAUSE).await;
     }
-    history.borrow_mut().logins.rights.has_key = true;
+    history.borrow_mut().logins.permissions.has_key = true;
 }
 
 /// Makes the queue, and begins the clients.
@@ -47,9 +47,9 @@ pub async fn spawn(history: &SharedHistory, rng: &mut SmallRng, tasks: &mut Join
     while declare(rng.random_range(1..=NODES)).await.is_err() {
         sleep(PAUSE).await;
     }
-    history.borrow_mut().logins.rights.has_queue = true;
+    history.borrow_mut().logins.permissions.has_queue = true;
 
-    let acts = history.borrow().logins.rights.acts();
+    let acts = history.borrow().logins.permissions.acts();
     for node in 1..=MACHINES {
         for &act in &acts {
             let rng = SmallRng::seed_from_u64(rng.random());

@@ -50,7 +50,7 @@ impl World {
         Self::of(Servers::new(3, &SETTINGS), None, seed)
     }
 
-    /// Puts the node [`SMALL`] on a disk that can be filled, which takes the right to mount.
+    /// Puts the node [`SMALL`] on a disk that can be filled, which takes the permission to mount.
     fn with_small_disk(seed: u64) -> Self {
         let mut servers = Servers::new(3, &SETTINGS);
         let small = SmallDisk::new(&servers.node(SMALL).data, SMALL_DISK_MIB);

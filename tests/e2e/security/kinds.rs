@@ -1,10 +1,10 @@
-//! The rights that each kind of log needs at each door, and the answers of `acl check`, against `kinds.txt`.
+//! The permissions that each kind of log needs at each door, and the answers of `acl check`, against `kinds.txt`.
 
 use harness::Servers;
 
 use crate::assert_has;
 use crate::curl::{Call, Who};
-use crate::rights::{MESSAGE, Outcome, send_as};
+use crate::permissions::{MESSAGE, Outcome, send_as};
 use crate::site::{OWNER, Site};
 
 const USERS: [&str; 5] = ["none", "grant", "acl", "both", "denied"];

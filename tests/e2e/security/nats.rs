@@ -1,5 +1,5 @@
-//! Logins, TLS, virtual hosts and the limits of strangers at the NATS port. `rights.txt` has what each request needs,
-//! and `subjects.rs` what may pass between users.
+//! Logins, TLS, virtual hosts and the limits of strangers at the NATS port. `permissions.txt` has what each request
+//! needs, and `subjects.rs` what may pass between users.
 
 use std::io::{BufRead, BufReader};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

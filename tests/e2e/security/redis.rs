@@ -1,4 +1,5 @@
-//! Logins, TLS and revocations at the Redis port, as redis-cli sees them. `rights.txt` has what each command needs.
+//! Logins, TLS and revocations at the Redis port, as redis-cli sees them. `permissions.txt` has what each command
+//! needs.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -46,7 +46,7 @@ impl Row {
     }
 
     /// Whether the route reads messages or changes something, and is open to others than administrators.
-    pub fn asks_for_rights(&self) -> bool {
+    pub fn asks_for_permissions(&self) -> bool {
         self.is_held && self.is_in(ALL_BUT_ADMIN)
     }
 
@@ -108,9 +108,9 @@ fn every_route_and_page_admits_exactly_the_roles_of_its_row() {
     }
     check(&site, &owner, 403, |row| row.is_in(ALL));
 
-    // In a closed cluster too, the role is enough for all that `rights.txt` need not list.
+    // In a closed cluster too, the role is enough for all that `permissions.txt` need not list.
     site.as_owner("acl mode closed --force");
-    let rows: Vec<Row> = table().into_iter().filter(|row| !row.asks_for_rights()).collect();
+    let rows: Vec<Row> = table().into_iter().filter(|row| !row.asks_for_permissions()).collect();
     check_rows(&site, &rows, &Who::user("viewer"), 403, |row| row.is_in("management viewer"));
     check_rows(&site, &rows, &Who::user("admin"), 403, |row| row.is_in(ALL));
 }

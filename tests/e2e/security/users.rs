@@ -138,7 +138,7 @@ fn removing_a_user_ends_its_connections_and_no_log_level_hides_that() {
 }
 
 #[test]
-fn disconnecting_a_user_ends_its_connections_at_every_protocol_and_leaves_its_rights() {
+fn disconnecting_a_user_ends_its_connections_at_every_protocol_and_leaves_its_permissions() {
     let mut site = Site { servers: Servers::new(1, &[]).with_nats().with_redis() };
     site.restart();
     let node = site.node();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::right::CLUSTER_NAME;
+use super::permission::CLUSTER_NAME;
 use super::{Kind, Operation};
 use crate::controller::{Code, Error};
 use crate::limits::NAME_BYTES_MAX;
@@ -76,7 +76,7 @@ impl Acl {
             && (self.host == ANY || is_host())
     }
 
-    /// An allow implies the right to describe. A deny implies nothing.
+    /// An allow implies the permission to describe. A deny implies nothing.
     fn covers(&self, operation: Operation) -> bool {
         use Operation::*;
         let is_implied = matches!(

@@ -82,7 +82,8 @@ impl TopologyChange {
         }
     }
 
-    /// The form of a declaration that is rejected where it would take over a topic, and so needs no rights on topics.
+    /// The form of a declaration that is rejected where it would take over a topic, and so needs no permissions on
+    /// topics.
     /// `None` if this change has no other such form.
     pub fn apart(&self) -> Option<Self> {
         match self {

@@ -341,8 +341,8 @@ fn client(throttled_ms: u64) -> ClientReport {
 }
 
 fn lack() -> Lack {
-    let right = Operation::Write.on(Resource::exchange("/", "events").with_key("a.b"));
-    Lack { user: "ann".to_owned(), address: [10, 0, 0, 1].into(), right, times: 2, last_ms: 3, is_served: false }
+    let permission = Operation::Write.on(Resource::exchange("/", "events").with_key("a.b"));
+    Lack { user: "ann".to_owned(), address: [10, 0, 0, 1].into(), permission, times: 2, last_ms: 3, is_served: false }
 }
 
 #[test]

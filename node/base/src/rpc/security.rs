@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use model::controller::security::Right;
+use model::controller::security::Permission;
 use model::named::is_default;
 use serde::{Deserialize, Serialize};
 
@@ -37,13 +37,14 @@ pub struct IssuerReport {
     pub fault: Option<String>,
 }
 
-/// A right that a user lacked when it asked for it.
+/// A permission that a user lacked when it asked for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lack {
     pub user: String,
     /// Where the user last asked from.
     pub address: IpAddr,
-    pub right: Right<'static>,
+    #[serde(rename = "right")]
+    pub permission: Permission<'static>,
     pub times: u64,
     pub last_ms: i64,
     /// The closed cluster has served a request without the right, since it is not strict.

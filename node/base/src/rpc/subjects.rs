@@ -74,7 +74,7 @@ pub struct Batch {
     pub messages: Vec<[u32; 7]>,
 }
 
-/// What the receiver of a batch needs to judge rights. It follows the last message.
+/// What the receiver of a batch needs to judge permissions. It follows the last message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Supplement {
@@ -86,7 +86,7 @@ pub struct Supplement {
     pub logins: BTreeMap<usize, BTreeSet<MemberLogin>>,
 }
 
-/// A member of a queue group, as far as its rights depend on it.
+/// A member of a queue group, as far as its permissions depend on it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MemberLogin {
     pub user: String,

@@ -2,22 +2,22 @@
 //! Invariant: no answer is older than the image of this node.
 use std::fmt;
 
-use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Right, Security};
+use model::controller::security::{Asker, Authorization, Kind, Operation, Permission, Resource, Security};
 
 use super::logs::placed;
-use super::missing_rights::shortened;
+use super::missing_permissions::shortened;
 use super::{Access, AccessDecision, Action, Caller, Guarded, Permit, Principal};
 
-/// A right that a caller lacks in a closed cluster.
+/// A permission that a caller lacks in a closed cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forbidden {
     user: String,
-    right: Box<Right<'static>>,
+    permission: Box<Permission<'static>>,
 }
 
 impl Forbidden {
     pub fn kind(&self) -> Kind {
-        self.right.resource.kind
+        self.permission.resource.kind
     }
 
     /// For people.
@@ -32,16 +32,16 @@ impl Forbidden {
 impl fmt::Display for Forbidden {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.kind() != Kind::Vhost {
-            write!(f, "{} ", self.right.operation.word())?;
+            write!(f, "{} ", self.permission.operation.word())?;
         }
-        write!(f, "access to {} refused for user '{}'", self.right.resource, self.user)
+        write!(f, "access to {} refused for user '{}'", self.permission.resource, self.user)
     }
 }
 
 impl std::error::Error for Forbidden {}
 
 impl Access {
-    /// Asks whether `caller` may do `A` to `guarded`. Unless the cluster is open, a right that the caller lacks is
+    /// Asks whether `caller` may do `A` to `guarded`. Unless the cluster is open, a permission that the caller lacks is
     /// listed; in a closed cluster it is rejected and logged too, unless the right is strict and the cluster is not.
     ///
     /// # Errors
@@ -63,33 +63,36 @@ impl Access {
         }
 
         let image = self.image();
-        let usual = guarded.rights(operation, &image).into_iter().map(|right| (right, false));
-        let strict = guarded.strict_rights(operation, &image).into_iter().map(|right| (right, switches.is_lenient()));
-        for (right, is_served) in usual.chain(strict) {
-            let right = placed(right, &image);
-            let Some(verdict) = self.objection(caller, image.security(), &right) else { continue };
-            let right = shortened(&right);
-            self.note_lack(caller, &right, is_served);
+        let usual = guarded.permissions(operation, &image).into_iter().map(|permission| (permission, false));
+        let strict = guarded
+            .strict_permissions(operation, &image)
+            .into_iter()
+            .map(|permission| (permission, switches.is_lenient()));
+        for (permission, is_served) in usual.chain(strict) {
+            let permission = placed(permission, &image);
+            let Some(verdict) = self.objection(caller, image.security(), &permission) else { continue };
+            let permission = shortened(&permission);
+            self.note_lack(caller, &permission, is_served);
             if switches.authorization == Authorization::Closed && !is_served {
-                self.note_companions(caller, &right, || guarded.rights(operation, &image));
-                self.note_rejection(caller, "missing permission: ", format_args!("{right}; {verdict}"));
-                return Err(Forbidden { user: caller.principal.name().to_owned(), right: Box::new(right) });
+                self.note_companions(caller, &permission, || guarded.permissions(operation, &image));
+                self.note_rejection(caller, "missing permission: ", format_args!("{permission}; {verdict}"));
+                return Err(Forbidden { user: caller.principal.name().to_owned(), permission: Box::new(permission) });
             }
         }
         Ok(())
     }
 
     /// What speaks against the right, if anything does.
-    fn objection(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> Option<AccessDecision> {
+    fn objection(&self, caller: &Caller, security: &Security, permission: &Permission<'_>) -> Option<AccessDecision> {
         let mut decisions = caller.decisions.lock();
         decisions.follow(security.changes);
-        if decisions.has(right) {
+        if decisions.has(permission) {
             return None;
         }
 
-        let verdict = self.judge_caller(caller, security, right);
+        let verdict = self.judge_caller(caller, security, permission);
         if verdict.allows() {
-            decisions.add(right);
+            decisions.add(permission);
             return None;
         }
         Some(verdict)
@@ -102,36 +105,36 @@ impl Access {
 
     /// Whether [`Self::authorize_quietly`] would give a permit.
     pub fn may(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> bool {
-        self.switches().authorization != Authorization::Closed || self.has_rights(caller, operation, guarded)
+        self.switches().authorization != Authorization::Closed || self.has_permissions(caller, operation, guarded)
     }
 
     /// Whether a closed cluster would allow it.
-    pub fn has_rights(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> bool {
-        self.allows_all(operation, guarded, |security, right| self.judge_caller(caller, security, right))
+    pub fn has_permissions(&self, caller: &Caller, operation: Operation, guarded: &dyn Guarded) -> bool {
+        self.allows_all(operation, guarded, |security, permission| self.judge_caller(caller, security, permission))
     }
 
-    /// As [`Self::has_rights`], for a user that is not the caller.
+    /// As [`Self::has_permissions`], for a user that is not the caller.
     pub fn would_allow(&self, asker: Asker<'_>, operation: Operation, guarded: &dyn Guarded) -> bool {
-        self.allows_all(operation, guarded, |security, right| self.judge(security, asker, right))
+        self.allows_all(operation, guarded, |security, permission| self.judge(security, asker, permission))
     }
 
     fn allows_all(
         &self,
         operation: Operation,
         guarded: &dyn Guarded,
-        judge: impl Fn(&Security, &Right<'_>) -> AccessDecision,
+        judge: impl Fn(&Security, &Permission<'_>) -> AccessDecision,
     ) -> bool {
         let image = self.image();
-        let mut rights = guarded.rights(operation, &image);
+        let mut permissions = guarded.permissions(operation, &image);
         if self.switches().is_strict {
-            rights.extend(guarded.strict_rights(operation, &image));
+            permissions.extend(guarded.strict_permissions(operation, &image));
         }
-        rights.into_iter().all(|right| judge(image.security(), &placed(right, &image)).allows())
+        permissions.into_iter().all(|permission| judge(image.security(), &placed(permission, &image)).allows())
     }
 
-    /// What decides about the caller's right in a closed cluster.
-    pub fn decision(&self, caller: &Caller, right: &Right<'_>) -> AccessDecision {
-        self.judge_caller(caller, self.image().security(), right)
+    /// What decides about the caller's permission in a closed cluster.
+    pub fn decision(&self, caller: &Caller, permission: &Permission<'_>) -> AccessDecision {
+        self.judge_caller(caller, self.image().security(), permission)
     }
 
     /// Whether an ACL lets the caller alter the cluster. As in Kafka, that includes its users and rules.
@@ -141,11 +144,11 @@ impl Access {
             && matches!(verdict, AccessDecision::Acl(acl) if !acl.is_deny)
     }
 
-    fn judge_caller(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> AccessDecision {
+    fn judge_caller(&self, caller: &Caller, security: &Security, permission: &Permission<'_>) -> AccessDecision {
         match &caller.principal {
             Principal::Owner => AccessDecision::Unrestricted,
             Principal::User { name, id, .. } if security.users.get(name).is_some_and(|user| user.id == *id) => {
-                self.judge(security, Asker { user: name, address: Some(caller.address.ip()) }, right)
+                self.judge(security, Asker { user: name, address: Some(caller.address.ip()) }, permission)
             }
             _ => AccessDecision::NoUser,
         }

@@ -1,7 +1,7 @@
 //! What `flotilla acl check` asks about, as the request that a client would make at its door.
-//! Never has a rule of its own: every right comes from the functions that the doors use.
+//! Never has a rule of its own: every permission comes from the functions that the doors use.
 use model::controller::Image;
-use model::controller::security::{DEFAULT_EXCHANGE, Kind, Operation, Resource, Right};
+use model::controller::security::{DEFAULT_EXCHANGE, Kind, Operation, Permission, Resource};
 use model::controller::topology::{DEFAULT_VHOST, Exchange, Queue, topic_name};
 use model::exchange::{Args, Routed};
 use node_base::Policies;
@@ -43,12 +43,12 @@ impl CheckedResource<'_> {
 }
 
 impl Guarded for CheckedResource<'_> {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         let resource: &Resource<'a> = &self.0;
         let vhost = self.vhost();
         let is_topic = image.topic(&resource.name).is_some();
         match (resource.kind, self.log(image)) {
-            (Kind::Queue, Some(queue)) => queue.rights(operation, image),
+            (Kind::Queue, Some(queue)) => queue.permissions(operation, image),
             // In `/`, a queue may lie apart from a topic of its name.
             (Kind::Topic, Some(queue)) if vhost != DEFAULT_VHOST || !is_topic => on_log(queue, operation, image),
             // Nothing tells that such a name is meant for a stream, so the answer is Kafka's.
@@ -66,9 +66,9 @@ impl Guarded for CheckedResource<'_> {
         }
     }
 
-    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn strict_permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         let queue = self.log(image).filter(|_| self.0.kind == Kind::Queue);
         let logs = queue.into_iter().chain(self.receivers(operation, image));
-        logs.flat_map(|log| log.strict_rights(operation, image)).collect()
+        logs.flat_map(|log| log.strict_permissions(operation, image)).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! What a caller was allowed since security last changed, so that a request costs the same with any number of rules.
 use std::collections::BTreeSet;
 
-use model::controller::security::Right;
+use model::controller::security::Permission;
 use model::planted::{self, Bug};
 
 /// What one caller may remember: some hundred names.
@@ -10,7 +10,7 @@ const BYTES_MAX: usize = 32 << 10;
 #[derive(Debug, Default)]
 pub(super) struct DecisionCache {
     changes: u64,
-    rights: BTreeSet<Right<'static>>,
+    permissions: BTreeSet<Permission<'static>>,
     bytes: usize,
 }
 
@@ -22,16 +22,16 @@ impl DecisionCache {
         }
     }
 
-    pub(super) fn has(&self, right: &Right<'_>) -> bool {
-        let rights: &BTreeSet<Right<'_>> = &self.rights;
-        rights.contains(right)
+    pub(super) fn has(&self, permission: &Permission<'_>) -> bool {
+        let permissions: &BTreeSet<Permission<'_>> = &self.permissions;
+        permissions.contains(permission)
     }
 
-    pub(super) fn add(&mut self, right: &Right<'_>) {
-        let bytes = self.bytes + size_of::<Right<'_>>() + right.resource.bytes();
+    pub(super) fn add(&mut self, permission: &Permission<'_>) {
+        let bytes = self.bytes + size_of::<Permission<'_>>() + permission.resource.bytes();
         if bytes <= BYTES_MAX {
             self.bytes = bytes;
-            self.rights.insert(right.owned());
+            self.permissions.insert(permission.owned());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Names that clients make up anew, such as inboxes. A family of them is one entry of `acl missing`, and has one rule.
 //! Invariant: a family's rule allows each of its names, and a short id never widens the subjects that a user reads.
-use model::controller::security::{Kind, Operation, Resource, Right};
+use model::controller::security::{Kind, Operation, Permission, Resource};
 use model::controller::topology::{GENERATED, SUBJECTS_EXCHANGE};
 use model::limits::NAME_BYTES_MAX;
 use model::subject::{ONE, REST};
@@ -25,7 +25,7 @@ const LONG_HEX: &str = "[0-9A-Fa-f-]{16,}";
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Family {
     /// With the name that is shown for the family.
-    pub right: Right<'static>,
+    pub permission: Permission<'static>,
     pub(super) rule: Rule,
 }
 
@@ -41,28 +41,28 @@ pub(super) enum Rule {
 }
 
 impl Family {
-    pub fn alone(right: &Right<'_>) -> Self {
-        Self { right: right.owned(), rule: Rule::Name }
+    pub fn alone(permission: &Permission<'_>) -> Self {
+        Self { permission: permission.owned(), rule: Rule::Name }
     }
 
-    pub fn of(right: &Right<'_>) -> Self {
-        let mut family = Self::alone(right);
-        let Resource { kind, name, .. } = &right.resource;
-        if let Some(subject) = subject_of(&right.resource).filter(|subject| subject.len() <= NAME_BYTES_MAX) {
-            let (shown, expression) = of_subject(subject, right.operation);
-            family.right.resource.key = Some(shown.into());
+    pub fn of(permission: &Permission<'_>) -> Self {
+        let mut family = Self::alone(permission);
+        let Resource { kind, name, .. } = &permission.resource;
+        if let Some(subject) = subject_of(&permission.resource).filter(|subject| subject.len() <= NAME_BYTES_MAX) {
+            let (shown, expression) = of_subject(subject, permission.operation);
+            family.permission.resource.key = Some(shown.into());
             family.rule = Rule::Expression(expression);
         } else if *kind == Kind::Queue && name.starts_with(GENERATED) {
-            family.right.resource.name = GENERATED.into();
+            family.permission.resource.name = GENERATED.into();
         } else if *kind == Kind::Group
             && let Some(prefix) = before_made_up(name)
         {
-            family.right.resource.name = format!("{prefix}{ID}").into();
+            family.permission.resource.name = format!("{prefix}{ID}").into();
             family.rule = Rule::MadeUpGroup;
         } else if *kind == Kind::Topic
             && let Some(prefix) = before_id(name)
         {
-            family.right.resource.name = format!("{prefix}{ID}").into();
+            family.permission.resource.name = format!("{prefix}{ID}").into();
             family.rule = Rule::Prefix(prefix.to_owned());
         }
         family

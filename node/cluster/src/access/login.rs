@@ -179,7 +179,7 @@ impl Access {
         self.reject(caller, AccessError::WrongToken)
     }
 
-    /// The token that this process has made. It gives all rights on this node's admin port.
+    /// The token that this process has made. It gives all permissions on this node's admin port.
     pub fn node_token(&self) -> &Secret {
         &self.0.node_token
     }

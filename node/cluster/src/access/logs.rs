@@ -2,13 +2,13 @@
 //! Invariant: a stream of Redis or NATS needs the same ACLs through AMQP as at its own door.
 use model::controller::Image;
 use model::controller::security::Operation::{self, Configure, Delete, Write};
-use model::controller::security::{Kind, Resource, Right};
+use model::controller::security::{Kind, Permission, Resource};
 use model::controller::topology::{DEFAULT_VHOST, LogKind, Queue};
 use model::exchange::ExchangeKind;
 use model::planted::{self, Bug};
 
 /// What the doors of Redis and NATS ask for.
-pub fn on_log<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+pub fn on_log<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
     match image.topic_by_id(queue.topic) {
         // The log holds every key, so no ACL on a name may open it.
         _ if queue.kind() == LogKind::RedisStrings => vec![Operation::All.on(Resource::CLUSTER)],
@@ -23,7 +23,7 @@ pub fn on_log<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> V
 
 /// `None` once the queue is deleted. Writing to a stream of subjects needs an ACL that allows it: every client of NATS
 /// may publish to the exchange that leads there.
-pub fn on_topic_of<'a>(queue: &Queue, operation: Operation, image: &'a Image) -> Option<Right<'a>> {
+pub fn on_topic_of<'a>(queue: &Queue, operation: Operation, image: &'a Image) -> Option<Permission<'a>> {
     let kind = if operation == Write && image.streams().subject_stream(queue).is_some() {
         Kind::Topic
     } else {
@@ -32,12 +32,12 @@ pub fn on_topic_of<'a>(queue: &Queue, operation: Operation, image: &'a Image) ->
     image.topic_by_id(queue.topic).map(|topic| operation.on(Resource::new(kind, &topic.name)))
 }
 
-/// The strict rights of a log that is reached as a queue.
-pub fn beyond_grant<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+/// The strict permissions of a log that is reached as a queue.
+pub fn beyond_grant<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
     match queue.kind() {
         LogKind::Topic | LogKind::Queue | LogKind::RabbitStream => Vec::new(),
         LogKind::RedisStream if planted::is(Bug::GrantOpensStream) => Vec::new(),
-        // `on_topic_of` asks for this right in every closed cluster.
+        // `on_topic_of` asks for this permission in every closed cluster.
         LogKind::JetStream | LogKind::Bucket if operation == Write => Vec::new(),
         LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket | LogKind::RedisStrings => {
             on_log(queue, if operation == Configure { Delete } else { operation }, image)
@@ -58,11 +58,11 @@ pub fn on_stream<'a>(resource: Resource<'a>, log: &'a Queue) -> Resource<'a> {
 
 /// A topic's name does not tell its virtual host, so the image does. The door's word counts only for a stream that does
 /// not exist.
-pub fn placed<'a>(right: Right<'a>, image: &'a Image) -> Right<'a> {
-    if !matches!(right.resource.kind, Kind::Topic | Kind::TopicOfQueue) {
-        return right;
+pub fn placed<'a>(permission: Permission<'a>, image: &'a Image) -> Permission<'a> {
+    if !matches!(permission.resource.kind, Kind::Topic | Kind::TopicOfQueue) {
+        return permission;
     }
-    let Right { operation, resource } = right;
+    let Permission { operation, resource } = permission;
     let Some(topic) = image.topic(&resource.name) else {
         let key = image.topology.vhost(DEFAULT_VHOST).and_then(|vhost| vhost.queue(&resource.name));
         return match key.filter(|key| key.kind() == LogKind::RedisStream) {

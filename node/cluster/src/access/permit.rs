@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 
 use model::PartitionIndex;
-use model::controller::security::{Operation, Right};
+use model::controller::security::{Operation, Permission};
 use model::controller::{Image, Topic};
 use node_base::PartitionRef;
 
@@ -42,25 +42,26 @@ actions! {
 
 /// What a permit can be for.
 pub trait Guarded {
-    /// The rights that `operation` on this needs, all of them.
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>>;
+    /// The permissions that `operation` on this needs, all of them.
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>>;
 
-    /// The further rights that it needs in a strict cluster. Any other serves a caller without them, and lists them.
-    fn strict_rights<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Right<'a>> {
+    /// The further permissions that it needs in a strict cluster. Any other serves a caller without them, and lists
+    /// them.
+    fn strict_permissions<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Permission<'a>> {
         Vec::new()
     }
 }
 
-/// Makes all the rights of `T` strict.
+/// Makes all the permissions of `T` strict.
 pub struct Strictly<T>(pub T);
 
 impl<T: Guarded> Guarded for Strictly<T> {
-    fn rights<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Permission<'a>> {
         Vec::new()
     }
 
-    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        [self.0.rights(operation, image), self.0.strict_rights(operation, image)].concat()
+    fn strict_permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        [self.0.permissions(operation, image), self.0.strict_permissions(operation, image)].concat()
     }
 }
 

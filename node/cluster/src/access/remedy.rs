@@ -1,9 +1,9 @@
-//! The commands that give a user the rights that it lacks, and no more than those.
+//! The commands that give a user the permissions that it lacks, and no more than those.
 //! Invariant: clients choose what is in them, and an operator pastes them into a shell. So no command lifts a deny or
 //! gives power over security, and none holds a name with a sign that some shell would obey within quotes.
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::controller::security::{ANY, Grant, GrantPlace, Kind, Operation, Resource, Right};
+use model::controller::security::{ANY, Grant, GrantPlace, Kind, Operation, Permission, Resource};
 use model::controller::topology::{GENERATED, SUBJECTS_EXCHANGE};
 use model::limits::{EXPRESSION_BYTES_MAX, NAME_BYTES_MAX};
 
@@ -43,8 +43,8 @@ struct Wanted<'a> {
     unlimited: Option<Operation>,
 }
 
-/// A remedy for each family. A grant has one expression for each operation, so the rights that it must gain share a
-/// command.
+/// A remedy for each family. A grant has one expression for each operation, so the permissions that it must gain share
+/// a command.
 pub fn remedies(user: &str, lacked: &[(Family, AccessDecision)]) -> Vec<Remedy> {
     let mut wanted = BTreeMap::<Slot, Wanted<'_>>::new();
     // The virtual hosts in which no topic permission limits the user's subjects.
@@ -53,9 +53,9 @@ pub fn remedies(user: &str, lacked: &[(Family, AccessDecision)]) -> Vec<Remedy> 
         let mut unlimited = None;
         if let AccessDecision::NoTopicPermission { other } = verdict {
             unlimited = *other;
-            unlimited_in.extend(family.right.resource.vhost.as_deref());
+            unlimited_in.extend(family.permission.resource.vhost.as_deref());
         }
-        if let Some((slot, before)) = slot(user, &family.right, verdict) {
+        if let Some((slot, before)) = slot(user, &family.permission, verdict) {
             let fresh = Wanted { before, names: BTreeSet::new(), unlimited };
             wanted.entry(slot).or_insert(fresh).names.insert(expression_for(family));
         }
@@ -67,8 +67,8 @@ pub fn remedies(user: &str, lacked: &[(Family, AccessDecision)]) -> Vec<Remedy> 
     }
 
     let remedy = |(family, verdict): &(Family, AccessDecision)| {
-        let Some((slot, _)) = slot(user, &family.right, verdict) else { return by_acl(user, family, verdict) };
-        let resource = &family.right.resource;
+        let Some((slot, _)) = slot(user, &family.permission, verdict) else { return by_acl(user, family, verdict) };
+        let resource = &family.permission.resource;
         if is_of_subjects(resource) && resource.key.is_none() && unlimited_in.contains(slot.place.vhost.as_str()) {
             return Remedy { command: None, warning: Some(ALL_SUBJECTS) };
         }
@@ -83,21 +83,26 @@ pub fn remedies(user: &str, lacked: &[(Family, AccessDecision)]) -> Vec<Remedy> 
     lacked.iter().map(remedy).collect()
 }
 
-fn by_acl(user: &str, Family { right, rule }: &Family, verdict: &AccessDecision) -> Remedy {
+fn by_acl(user: &str, Family { permission, rule }: &Family, verdict: &AccessDecision) -> Remedy {
     if *rule == Rule::MadeUpGroup {
         return Remedy { command: None, warning: (!verdict.is_denial()).then_some(MADE_UP) };
     }
     if let Rule::Prefix(prefix) = rule {
-        let on_prefix = right.operation.on(Resource::topic(prefix));
+        let on_prefix = permission.operation.on(Resource::topic(prefix));
         let command = allowing(user, &on_prefix, verdict).map(|command| command + " --prefix");
         return Remedy { warning: command.is_some().then_some(WHOLE_PREFIX), command };
     }
-    let command = allowing(user, right, verdict);
-    let is_doubtful = command.is_some() && right.resource.kind == Kind::Group && may_be_made_up(&right.resource.name);
+    let command = allowing(user, permission, verdict);
+    let is_doubtful =
+        command.is_some() && permission.resource.kind == Kind::Group && may_be_made_up(&permission.resource.name);
     Remedy { command, warning: is_doubtful.then_some(PERHAPS_MADE_UP) }
 }
 
-fn allowing(user: &str, Right { operation, resource }: &Right<'_>, verdict: &AccessDecision) -> Option<String> {
+fn allowing(
+    user: &str,
+    Permission { operation, resource }: &Permission<'_>,
+    verdict: &AccessDecision,
+) -> Option<String> {
     let user = quoted(user);
     let allow = format!("flotilla acl allow {user} {}", operation.word());
     match (verdict, resource.kind) {
@@ -115,7 +120,7 @@ fn allowing(user: &str, Right { operation, resource }: &Right<'_>, verdict: &Acc
 /// The expression that lacks the right, with its present text.
 fn slot<'a>(
     user: &str,
-    Right { operation, resource }: &Right<'_>,
+    Permission { operation, resource }: &Permission<'_>,
     verdict: &'a AccessDecision,
 ) -> Option<(Slot, &'a str)> {
     // Any one expression lets a user describe. That for writing lets it neither read nor delete.
@@ -146,7 +151,7 @@ fn granting(Slot { place, operation }: &Slot, Wanted { before, names, unlimited 
     Some(format!("flotilla user grant {user} --vhost={vhost}{exchange} {gained}{kept}"))
 }
 
-fn expression_for(Family { right: Right { resource, .. }, rule }: &Family) -> String {
+fn expression_for(Family { permission: Permission { resource, .. }, rule }: &Family) -> String {
     if let Rule::Expression(expression) = rule {
         return expression.clone();
     }

@@ -1,8 +1,8 @@
-//! The strict rights of a change of topology (ADR 021).
-//! Invariant: dead letters have no user to judge, so whoever opens a route for them needs the rights of a publish to
-//! every log that the route leads to.
+//! The strict permissions of a change of topology (ADR 021).
+//! Invariant: dead letters have no user to judge, so whoever opens a route for them needs the permissions of a publish
+//! to every log that the route leads to.
 use model::controller::security::Operation::*;
-use model::controller::security::{Resource, Right};
+use model::controller::security::{Permission, Resource};
 use model::controller::topology::{
     Arguments, Exchange, NewQueue, NewStream, Origin, Policy, RetentionArguments, TopologyChange, Vhost,
 };
@@ -21,7 +21,7 @@ struct Scope<'a> {
     policies: Policies,
 }
 
-pub(super) fn of_topology<'a>(command: &'a TopologyCommand, image: &'a Image) -> Vec<Right<'a>> {
+pub(super) fn of_topology<'a>(command: &'a TopologyCommand, image: &'a Image) -> Vec<Permission<'a>> {
     use TopologyChange::*;
     let Some(vhost) = image.topology.vhost(&command.vhost) else { return Vec::new() };
     let scope = Scope { image, name: &command.vhost, vhost, policies: Policies::default() };
@@ -68,65 +68,65 @@ pub(super) fn of_topology<'a>(command: &'a TopologyCommand, image: &'a Image) ->
 
 impl<'a> Scope<'a> {
     /// A repeated declaration changes nothing, and tells the log's counts.
-    fn declaring_queue(&self, new: &NewQueue) -> Vec<Right<'a>> {
+    fn declaring_queue(&self, new: &NewQueue) -> Vec<Permission<'a>> {
         match self.vhost.queue(&new.name) {
             Some(known) => beyond_grant(known, Describe, self.image),
             None => self.dead_lettering(&new.spec.arguments),
         }
     }
 
-    fn setting_policy(&self, policy: &Policy) -> Vec<Right<'a>> {
+    fn setting_policy(&self, policy: &Policy) -> Vec<Permission<'a>> {
         let definition = &policy.definition;
-        let mut rights = self.dead_lettering(definition);
+        let mut permissions = self.dead_lettering(definition);
         if let Some(alternate) = policy.alternate() {
-            rights.extend(self.forwarding_to(alternate));
+            permissions.extend(self.forwarding_to(alternate));
         }
 
-        let Ok(pattern) = Pattern::new(&policy.pattern, NAME_BYTES_MAX) else { return rights };
+        let Ok(pattern) = Pattern::new(&policy.pattern, NAME_BYTES_MAX) else { return permissions };
         let taken =
             self.vhost.queues.values().filter(|queue| policy.takes(&queue.spec) && policy.reaches(queue.kind()));
         for queue in taken.filter(|queue| pattern.is_match(&queue.name)) {
             if queue.stream_limits(Some(policy)) != RetentionArguments::default() {
-                rights.extend(beyond_grant(queue, AlterConfigs, self.image));
+                permissions.extend(beyond_grant(queue, AlterConfigs, self.image));
             }
             // The policy's key steers the letters of a queue that names only an exchange.
             let own = &queue.spec.arguments;
             let names_only_exchange = own.dead_letter_exchange.is_some() && own.dead_letter_routing_key.is_none();
             if names_only_exchange && definition.dead_letter_routing_key.is_some() {
-                rights.extend(self.dead_lettering(&own.with(definition)));
+                permissions.extend(self.dead_lettering(&own.with(definition)));
             }
         }
-        rights
+        permissions
     }
 
-    fn dead_lettering(&self, arguments: &Arguments) -> Vec<Right<'a>> {
+    fn dead_lettering(&self, arguments: &Arguments) -> Vec<Permission<'a>> {
         let Some(exchange) = &arguments.dead_letter_exchange else { return Vec::new() };
         let key = arguments.dead_letter_routing_key.as_deref();
 
-        let mut rights = self.writing_through(exchange, key);
+        let mut permissions = self.writing_through(exchange, key);
         if let Some(key) = key.filter(|_| has_topic_keys(self.image, self.name, exchange)) {
-            rights.push(Write.on(Resource::exchange(self.name, exchange).with_key(key)).owned());
+            permissions.push(Write.on(Resource::exchange(self.name, exchange).with_key(key)).owned());
         }
-        rights
+        permissions
     }
 
     /// A binding's key narrows nothing: a message may match it by one key, and go on by another in its header `CC`.
-    fn forwarding_to(&self, exchange: &str) -> Vec<Right<'a>> {
+    fn forwarding_to(&self, exchange: &str) -> Vec<Permission<'a>> {
         // No exchange forwards to the default one.
         if exchange.is_empty() { Vec::new() } else { self.writing_through(exchange, None) }
     }
 
-    fn writing_through(&self, exchange: &str, key: Option<&str>) -> Vec<Right<'a>> {
+    fn writing_through(&self, exchange: &str, key: Option<&str>) -> Vec<Permission<'a>> {
         let by_policy = |exchange: &Exchange| {
             let (_, policy) = self.policies.of_exchange(&self.image.topology, self.name, &exchange.name)?;
             policy.alternate().map(str::to_owned)
         };
 
-        let mut rights = Vec::new();
+        let mut permissions = Vec::new();
         for queue in self.vhost.reach(exchange, key, by_policy) {
-            rights.extend(on_topic_of(queue, Write, self.image));
-            rights.extend(beyond_grant(queue, Write, self.image));
+            permissions.extend(on_topic_of(queue, Write, self.image));
+            permissions.extend(beyond_grant(queue, Write, self.image));
         }
-        rights
+        permissions
     }
 }

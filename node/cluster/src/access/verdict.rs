@@ -1,10 +1,10 @@
-//! Which role or rule decides about a right, whether or not the cluster is closed.
+//! Which role or rule decides about a permission, whether or not the cluster is closed.
 //! Invariant: what nothing allows is rejected; only the role admin passes an ACL that denies.
 use std::fmt;
 use std::sync::Arc;
 
 use model::controller::security::Operation::{self, *};
-use model::controller::security::{Acl, Asker, CLUSTER_NAME, Grant, Kind, Right, Role, Rules, Security, User};
+use model::controller::security::{Acl, Asker, CLUSTER_NAME, Grant, Kind, Permission, Role, Rules, Security, User};
 use model::controller::topology::SUBJECTS_EXCHANGE;
 
 use super::Access;
@@ -61,9 +61,9 @@ impl fmt::Display for AccessDecision {
 }
 
 impl Access {
-    pub fn judge(&self, security: &Security, asker: Asker<'_>, right: &Right<'_>) -> AccessDecision {
+    pub fn judge(&self, security: &Security, asker: Asker<'_>, permission: &Permission<'_>) -> AccessDecision {
         let Some(user) = security.users.get(asker.user) else { return AccessDecision::NoUser };
-        let Right { operation, resource } = right;
+        let Permission { operation, resource } = permission;
         let grant = |vhost, exchange| security.rules.grant(asker.user, vhost, exchange);
         let vhost = resource.vhost.as_deref().unwrap_or_default();
 
@@ -79,11 +79,11 @@ impl Access {
             (Kind::Queue | Kind::Exchange, _) => grant(vhost, None)
                 .map_or(AccessDecision::NoGrant, |grant| self.by_grant(grant, *operation, &resource.name)),
             _ if user.has(Role::Admin) => AccessDecision::Role(Role::Admin),
-            (Kind::TopicOfQueue, _) => match deciding(&security.rules, asker, right) {
+            (Kind::TopicOfQueue, _) => match deciding(&security.rules, asker, permission) {
                 Some(acl) if acl.is_deny => AccessDecision::Acl(acl.clone()),
                 _ => AccessDecision::Unrestricted,
             },
-            (kind, _) => by_acl(&security.rules, asker, right)
+            (kind, _) => by_acl(&security.rules, asker, permission)
                 .map(|acl| AccessDecision::Acl(acl.clone()))
                 .or_else(|| by_role(user, *operation, kind))
                 .unwrap_or(AccessDecision::NoAcl),
@@ -119,18 +119,18 @@ impl Access {
 }
 
 /// Among the ACLs for the resource's name and those for the streams of its virtual host, a deny wins.
-fn deciding<'a>(rules: &'a Rules, asker: Asker<'_>, right: &Right<'_>) -> Option<&'a Arc<Acl>> {
-    let Right { operation, resource } = right;
+fn deciding<'a>(rules: &'a Rules, asker: Asker<'_>, permission: &Permission<'_>) -> Option<&'a Arc<Acl>> {
+    let Permission { operation, resource } = permission;
     let kind = if resource.kind == Kind::TopicOfQueue { Kind::Topic } else { resource.kind };
     let by_name = rules.deciding(asker, *operation, kind, &resource.name);
     let by_vhost = resource.vhost.as_deref().and_then(|vhost| rules.deciding(asker, *operation, Kind::Vhost, vhost));
     by_vhost.filter(|acl| acl.is_deny).or(by_name).or(by_vhost)
 }
 
-/// Two of Kafka's rights can be had in a second way.
-fn by_acl<'a>(rules: &'a Rules, asker: Asker<'_>, right: &Right<'_>) -> Option<&'a Arc<Acl>> {
-    let Right { operation, resource } = right;
-    let own = deciding(rules, asker, right);
+/// Two of Kafka's permissions can be had in a second way.
+fn by_acl<'a>(rules: &'a Rules, asker: Asker<'_>, permission: &Permission<'_>) -> Option<&'a Arc<Acl>> {
+    let Permission { operation, resource } = permission;
+    let own = deciding(rules, asker, permission);
     let other = || match (operation, resource.kind) {
         (Create, Kind::Topic) => rules.deciding(asker, Create, Kind::Cluster, CLUSTER_NAME),
         (IdempotentWrite, Kind::Cluster) => rules.writing_any(asker),
@@ -139,7 +139,7 @@ fn by_acl<'a>(rules: &'a Rules, asker: Asker<'_>, right: &Right<'_>) -> Option<&
     own.filter(|acl| !acl.is_deny).or_else(|| other().filter(|acl| !acl.is_deny)).or(own)
 }
 
-/// No role gives a right to messages.
+/// No role gives a permission to messages.
 fn by_role(user: &User, operation: Operation, kind: Kind) -> Option<AccessDecision> {
     let needed = match (operation, kind) {
         (Describe | DescribeConfigs, _) => Role::Viewer,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::NodeId;
-use model::controller::security::{Asker, Authorization, Grant, Kind, Operation, Resource, Right, SecurityChange};
+use model::controller::security::{Asker, Authorization, Grant, Kind, Operation, Permission, Resource, SecurityChange};
 use model::level::Level;
 use node_base::Gathered;
 use node_base::rpc::requests;
@@ -28,7 +28,8 @@ pub struct Decision {
 
 /// An operation that a client has requested, and that is denied when authorization is enabled.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
-pub struct MissingRight {
+#[schema(as = MissingRight)]
+pub struct MissingPermission {
     /// The name of the client's user.
     pub user: String,
     /// The client address of the latest request.
@@ -62,16 +63,16 @@ impl ClusterSecurity {
     pub fn decide(&self, asker: Asker<'_>, operation: Operation, resource: Resource<'_>) -> Decision {
         let image = self.base.image();
         let request = CheckedResource(resource);
-        let mut rights = request.rights(operation, &image);
-        let usual = rights.len();
-        rights.extend(request.strict_rights(operation, &image));
-        let rights: Vec<_> = rights.into_iter().map(|right| placed(right, &image)).collect();
+        let mut permissions = request.permissions(operation, &image);
+        let usual = permissions.len();
+        permissions.extend(request.strict_permissions(operation, &image));
+        let permissions: Vec<_> = permissions.into_iter().map(|permission| placed(permission, &image)).collect();
 
-        let judge = |right: &Right<'_>| self.access.judge(image.security(), asker, right);
-        let Some(place) = rights.iter().position(|right| !judge(right).allows()) else {
-            return Decision { allowed: true, why: judge(&rights[0]).to_string(), command: None };
+        let judge = |permission: &Permission<'_>| self.access.judge(image.security(), asker, permission);
+        let Some(place) = permissions.iter().position(|permission| !judge(permission).allows()) else {
+            return Decision { allowed: true, why: judge(&permissions[0]).to_string(), command: None };
         };
-        let (right, verdict) = (&rights[place], judge(&rights[place]));
+        let (permission, verdict) = (&permissions[place], judge(&permissions[place]));
 
         let is_lenient = self.access.switches().is_lenient() || image.require(Level::V5).is_err();
         let allowed = is_lenient && place >= usual;
@@ -80,12 +81,12 @@ impl ClusterSecurity {
         } else {
             verdict.to_string()
         };
-        let remedy = remedies(asker.user, &[(Family::alone(right), verdict)]).pop();
+        let remedy = remedies(asker.user, &[(Family::alone(permission), verdict)]).pop();
         Decision { allowed, why, command: remedy.and_then(|remedy| remedy.command) }
     }
 
     /// What closing would reject, or rejects, on all nodes.
-    pub async fn missing_rights(&self) -> Gathered<MissingRight> {
+    pub async fn missing_permissions(&self) -> Gathered<MissingPermission> {
         let reports = self.base.call_each(requests::Security {}).await;
         let forgetful = reports.iter().find(|(_, report)| report.has_forgotten_lacks).map(|(node, _)| {
             format!(
@@ -99,7 +100,7 @@ impl ClusterSecurity {
         strangers.retain(|client| client.lacks_login && !self.access.switches().requires_login());
         strangers.sort();
         strangers.dedup();
-        let mut rows: Vec<MissingRight> = strangers.into_iter().map(without_login).collect();
+        let mut rows: Vec<MissingPermission> = strangers.into_iter().map(without_login).collect();
 
         let mut all: Vec<Lack> = reports.into_values().flat_map(|report| report.lacks).collect();
         all.sort_by(|one, other| (&one.user, one.last_ms).cmp(&(&other.user, other.last_ms)));
@@ -111,29 +112,30 @@ impl ClusterSecurity {
     }
 
     /// No rule can help a user or a virtual host that does not exist, so their lacks are left out.
-    fn still_missing(&self, user: &str, lacks: &[Lack]) -> Vec<MissingRight> {
+    fn still_missing(&self, user: &str, lacks: &[Lack]) -> Vec<MissingPermission> {
         let image = self.base.image();
         let is_open = |(lack, verdict): &(&Lack, AccessDecision)| {
-            let Resource { kind, name, vhost, .. } = &lack.right.resource;
+            let Resource { kind, name, vhost, .. } = &lack.permission.resource;
             let vhost = if *kind == Kind::Vhost { Some(name) } else { vhost.as_ref() };
             !verdict.allows()
                 && *verdict != AccessDecision::NoUser
                 && vhost.is_none_or(|name| image.topology.vhost(name).is_some())
         };
-        let judge =
-            |lack: &Lack| self.access.judge(image.security(), Asker { user, address: Some(lack.address) }, &lack.right);
+        let judge = |lack: &Lack| {
+            self.access.judge(image.security(), Asker { user, address: Some(lack.address) }, &lack.permission)
+        };
         let mut open = by_family(lacks.iter().map(|lack| (lack, judge(lack))).filter(is_open).collect());
 
         let allowable = open.iter().filter(|(_, (_, verdict))| !verdict.is_denial());
-        let implied = allowable.flat_map(|(_, (family, _))| implied_by(&family.right));
-        let implied: BTreeSet<Right<'static>> = implied.map(|right| right.owned()).collect();
-        open.retain(|(_, (family, verdict))| verdict.is_denial() || !implied.contains(&family.right));
+        let implied = allowable.flat_map(|(_, (family, _))| implied_by(&family.permission));
+        let implied: BTreeSet<Permission<'static>> = implied.map(|permission| permission.owned()).collect();
+        open.retain(|(_, (family, verdict))| verdict.is_denial() || !implied.contains(&family.permission));
         let (kept, judged): (Vec<_>, Vec<_>) = open.into_iter().unzip();
 
-        let row = |((lack, (family, verdict)), remedy): ((Lack, &Judged), Remedy)| MissingRight {
+        let row = |((lack, (family, verdict)), remedy): ((Lack, &Judged), Remedy)| MissingPermission {
             user: user.to_owned(),
             address: lack.address.to_string(),
-            action: family.right.to_string(),
+            action: family.permission.to_string(),
             why: verdict.to_string(),
             denied: verdict.is_denial(),
             served: lack.is_served && self.access.switches().is_lenient(),
@@ -172,7 +174,7 @@ impl ClusterSecurity {
         }
         let rejects_more = !is_closed || (can_be_strict && !switches.is_strict);
         if rejects_more && !is_forced {
-            let Gathered { rows, lacks } = self.missing_rights().await;
+            let Gathered { rows, lacks } = self.missing_permissions().await;
             let unmeant = rows.iter().filter(|one| !one.denied && (one.served || !is_closed));
             let causes: Vec<String> =
                 unmeant.map(|one| format!("{} may not {}", one.user, one.action)).chain(lacks).collect();
@@ -188,7 +190,7 @@ impl ClusterSecurity {
         self.secure_all(caller, changes).await
     }
 
-    /// Gives a new administrator, or the creator of a virtual host, every right in it. What led to the grant has
+    /// Gives a new administrator, or the creator of a virtual host, every permission in it. What led to the grant has
     /// happened, so a failure is only logged.
     pub async fn grant_everything(&self, caller: &Caller, user: &str, vhost: &str) {
         let grant = SecurityChange::PutGrant(Grant::of_everything(user, vhost));
@@ -207,7 +209,7 @@ impl ClusterSecurity {
 fn by_family(open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
     let mut families = BTreeMap::<(Family, bool), (Lack, Judged)>::new();
     for (lack, verdict) in open {
-        let (mut lack, family) = (lack.clone(), Family::of(&lack.right));
+        let (mut lack, family) = (lack.clone(), Family::of(&lack.permission));
         let key = (family.clone(), verdict.is_denial());
         if let Some((earlier, _)) = families.get(&key) {
             lack.times += earlier.times;
@@ -218,8 +220,8 @@ fn by_family(open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
     families.into_values().collect()
 }
 
-/// The rights that come with the rule for `right`, so that they need no command of their own.
-fn implied_by<'a>(Right { operation, resource }: &'a Right<'_>) -> Vec<Right<'a>> {
+/// The permissions that come with the rule for `permission`, so that they need no command of their own.
+fn implied_by<'a>(Permission { operation, resource }: &'a Permission<'_>) -> Vec<Permission<'a>> {
     use Operation::*;
     let mut implied = Vec::new();
     if matches!(operation, Read | Write | Delete | Configure) && resource.kind != Kind::Vhost {
@@ -234,8 +236,8 @@ fn implied_by<'a>(Right { operation, resource }: &'a Right<'_>) -> Vec<Right<'a>
     implied
 }
 
-fn without_login(client: &InsecureClient) -> MissingRight {
-    MissingRight {
+fn without_login(client: &InsecureClient) -> MissingPermission {
+    MissingPermission {
         user: client.name.clone(),
         address: client.address.clone(),
         action: format!("use the {} port", client.protocol),

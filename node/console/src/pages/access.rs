@@ -2,7 +2,7 @@
 use maud::{Markup, html};
 use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Role, Security, User};
 use node_cluster::access::UserIdentities;
-use node_cluster::{Decision, MissingRight};
+use node_cluster::{Decision, MissingPermission};
 
 use crate::failure::{Failure, Result};
 use crate::frame::Page;
@@ -22,7 +22,7 @@ const DETAILS: [[&str; 3]; 4] = [
 ];
 
 pub async fn page(request: &Request) -> Result<Page> {
-    let missing = request.handles.cluster.security().missing_rights().await;
+    let missing = request.handles.cluster.security().missing_permissions().await;
     let security = request.handles.image().security().clone();
     let switches = request.handles.access.switches();
     let (tone, mode, rejections) = match switches.authorization {
@@ -58,7 +58,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     Ok(Page::still("access", "Access", filter(request), body))
 }
 
-fn refused(request: &Request, mut missing: Vec<MissingRight>) -> Markup {
+fn refused(request: &Request, mut missing: Vec<MissingPermission>) -> Markup {
     let matches = request.filter();
     missing.retain(|one| matches(&one.user) || matches(&one.action));
     let mut listing =

@@ -104,7 +104,7 @@ pub async fn download(request: &Request) -> Result<Page> {
             if from as u64 >= value_bytes {
                 return Ok::<_, BoxError>(None);
             }
-            // A right may end during a long download.
+            // A permission may end during a long download.
             let topic = handles.access.authorize(&caller, Read, topic)?;
             let part = handles.log.value(&topic, index, offset, from, usize::MAX).await?;
             let next = from + part.len();

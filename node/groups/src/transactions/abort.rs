@@ -73,10 +73,10 @@ impl Groups {
         self.abort_at_coordinator(key, &report.id).await
     }
 
-    /// As in Kafka, either of two rights on the cluster is enough.
+    /// As in Kafka, either of two permissions on the cluster is enough.
     pub fn may_abort(&self, caller: &Caller) -> Result<(), Forbidden> {
         let access = self.0.cluster.access();
-        if access.has_rights(caller, Operation::ClusterAction, &Resource::CLUSTER) {
+        if access.has_permissions(caller, Operation::ClusterAction, &Resource::CLUSTER) {
             return Ok(());
         }
         access.authorize(caller, Alter, Resource::CLUSTER).map(drop)

@@ -105,7 +105,9 @@ async fn propose<R>(
     results: Results<R>,
 ) -> Result<Vec<Result<R, KafkaError>>, KafkaError> {
     let command = call.authorize(Run, command)?;
-    call.note_change(command.rights(Operation::All, &call.handles().image()).iter().map(|right| &right.resource));
+    call.note_change(
+        command.permissions(Operation::All, &call.handles().image()).iter().map(|permission| &permission.resource),
+    );
     let reply =
         match timeout(request_timeout, call.handles().cluster.metadata().control_for(&call.caller, command)).await {
             Ok(reply) => reply.map_err(|error| Verb::Control.rejection(&error))?,

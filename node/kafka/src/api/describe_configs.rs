@@ -49,7 +49,7 @@ fn read_only(name: &'static str, value: Str) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult { name, value: Some(value), read_only: true, ..Default::default() }
 }
 
-/// Needs no right, as the addresses in Metadata need none.
+/// Needs no permission, as the addresses in Metadata need none.
 fn admin_address(call: &Call) -> Vec<DescribeConfigsResourceResult> {
     let handles = call.handles();
     let found = handles.cluster.nodes().address(handles.node_id(), ListenerKind::Admin, call.client.via);
@@ -59,8 +59,8 @@ fn admin_address(call: &Call) -> Vec<DescribeConfigsResourceResult> {
     Vec::from_iter(found.map(|found| read_only(ADMIN_ADDRESS_CONFIG, Str::from(address(found)))))
 }
 
-/// The kind belongs to a topic's description, so the right to list the topic is enough. It is never among all configs,
-/// which tools copy to other topics.
+/// The kind belongs to a topic's description, so the permission to list the topic is enough. It is never among all
+/// configs, which tools copy to other topics.
 fn kind(
     call: &Call,
     image: &Image,
@@ -68,7 +68,7 @@ fn kind(
 ) -> Result<Vec<DescribeConfigsResourceResult>, KafkaError> {
     let named = resource(asked.resource_type, asked.resource_name.as_str())?;
     let ConfigResource::Topic(name) = named else { return Ok(Vec::new()) };
-    // A list asks for all topics, and the mode `watch` must not take each for a right that its user needs.
+    // A list asks for all topics, and the mode `watch` must not take each for a permission that its user needs.
     if !call.may_describe(Resource::topic(&name)) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }

@@ -126,7 +126,7 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option
             held = call.shared.budget.fetch_whole(bytes).await;
             round = read_all(call, request, wanted, &found, granted).await;
         }
-        // Reading takes time, in which a right may have ended.
+        // Reading takes time, in which a permission may have ended.
         if access.changes() != changes {
             continue;
         }

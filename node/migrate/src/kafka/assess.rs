@@ -11,7 +11,7 @@ use wire::kafka::BatchError;
 use wire::kafka::messages::{DescribeLogDirsRequest, DescribeTransactionsRequest, ListTransactionsRequest};
 
 use super::configs::{is_internal, translate};
-use super::rights::{self, cause};
+use super::permissions::{self, cause};
 use super::{groups, is_supported};
 use crate::Context;
 use crate::args::{Run, is_selected};
@@ -70,7 +70,7 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
         let remedy = "Move each transactional application together with its groups and output topics.";
         survey.report.unknown("transactional id", "all", format!("They cannot be listed: {}", cause(&error)), remedy);
     }
-    Box::pin(rights::assess(&mut survey.report, &survey.source, &node.admin, run.acl_file.as_deref())).await?;
+    Box::pin(permissions::assess(&mut survey.report, &survey.source, &node.admin, run.acl_file.as_deref())).await?;
     if let Err(error) = Box::pin(survey.measure(&partitions)).await {
         let reason = format!("The sizes cannot be read, and topics or groups may be hidden: {}", cause(&error));
         survey.report.unknown("cluster", "sizes", reason, DESCRIBE_CLUSTER);

@@ -84,7 +84,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     if known.config == config {
         return describe(client, &cursor, &view);
     }
-    // An update needs the right to the group, whatever the consumer is or becomes.
+    // An update needs the permission to the group, whatever the consumer is or becomes.
     let cursor = client.session.authorize_consumer(Read, &cursor, None)?;
     if action == "create" {
         return Err(Failure::new(400, 10148, "consumer already exists"));

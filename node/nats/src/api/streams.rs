@@ -94,7 +94,7 @@ pub async fn update(client: &Client, name: &str, request: &[u8]) -> Result<Value
     if config != known {
         let only_allows_ttls = config.equals_but_for_ttls(&known);
         match reconfigure(client, &listening, config).await {
-            // Programs repeat their configuration at each start, which takes no right to change it.
+            // Programs repeat their configuration at each start, which takes no permission to change it.
             Err(failure) if failure.code == 403 && only_allows_ttls => {}
             outcome => outcome?,
         }

@@ -172,7 +172,7 @@ impl Redrive<'_> {
         async move { Ok(publishing?.await?) }
     }
 
-    /// Asks for each message: a right may end during the redrive, and a publisher can forge where a message died.
+    /// Asks for each message: a permission may end during the redrive, and a publisher can forge where a message died.
     fn prepare(&self, stored: &[u8], record: Option<Record>) -> Result<(Permit<Write, Arc<Queue>>, Message), NotMoved> {
         let access = self.queues.access();
         access.authorize(self.caller, Read, &**self.from)?;

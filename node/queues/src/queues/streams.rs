@@ -1,5 +1,5 @@
-//! Streams by key, for doors that have no virtual hosts and check Kafka's rights. A key names a stream or a queue of
-//! the virtual host `/`, or else a topic of one partition.
+//! Streams by key, for doors that have no virtual hosts and check Kafka's permissions. A key names a stream or a queue
+//! of the virtual host `/`, or else a topic of one partition.
 pub(super) mod strings;
 
 use model::PartitionIndex;

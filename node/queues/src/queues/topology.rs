@@ -303,7 +303,7 @@ impl QueueTopology {
             return self.add_own_vhost(caller, command).await;
         }
 
-        // Only the controller knows whether a queue would take over a topic, which needs more rights.
+        // Only the controller knows whether a queue would take over a topic, which needs more permissions.
         if self.cluster.access().switches().authorization != Authorization::Open
             && let Some(change) = command.change.apart()
         {
@@ -315,7 +315,7 @@ impl QueueTopology {
         self.propose(caller, command).await
     }
 
-    /// The form in which `commit_topology` would make a change, by this node's image. For previews of its rights.
+    /// The form in which `commit_topology` would make a change, by this node's image. For previews of its permissions.
     fn as_committed(&self, vhost: &str, change: TopologyChange) -> TopologyChange {
         if self.takes_topic(vhost, &change) { change } else { change.apart().unwrap_or(change) }
     }
@@ -324,7 +324,7 @@ impl QueueTopology {
         change.new_queue().is_some_and(|new| self.cluster.image().would_take_topic(vhost, &new.name))
     }
 
-    /// As in RabbitMQ, the creator of a virtual host gets every right in it.
+    /// As in RabbitMQ, the creator of a virtual host gets every permission in it.
     async fn add_own_vhost(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
         // A stale image would give the caller a virtual host that somebody else has made.
         self.refresh().await?;

@@ -68,7 +68,7 @@ pub struct ShareFetch<'a> {
     member: &'a Member,
     caller: &'a Caller,
     parts: Vec<Part>,
-    /// The changes of security under which the rights were last asked for.
+    /// The changes of security under which the permissions were last asked for.
     changes: u64,
     /// Dropped after the parts.
     holder: Option<Arc<Holder>>,
@@ -131,7 +131,7 @@ impl ShareFetch<'_> {
 
         member.end_attempt();
 
-        // A commit takes time, in which the session or a right may have ended.
+        // A commit takes time, in which the session or a permission may have ended.
         if member.ended.initialized() || access.changes() != self.changes {
             for part in self.parts.iter_mut().filter(|part| part.handover.is_some()) {
                 part.give_back(Ok(Acquired::default()));
@@ -199,7 +199,7 @@ impl ShareFetch<'_> {
             || self.parts.iter().any(is_due)
     }
 
-    /// Waits until another attempt may find records, or lack a right, or until the session ends. Cancel safe.
+    /// Waits until another attempt may find records, or lack a permission, or until the session ends. Cancel safe.
     pub async fn wait(&self) {
         let shares = &self.member.shares;
         let mut wake_ups = FuturesUnordered::new();
@@ -241,7 +241,7 @@ impl Part {
         self.response.acquired = instead;
     }
 
-    /// Checks the rights and the leader.
+    /// Checks the permissions and the leader.
     fn permit(&mut self, member: &Member, caller: &Caller) -> Option<Permit<Read, NamedCursor>> {
         let Member { shares, group, .. } = member;
         let partition = self.response.partition;

@@ -1,5 +1,5 @@
 //! The entries for a client of Redis' channels, which have the links and the bounds of subjects, and no name in common.
-//! A channel needs the rights of a topic of its name.
+//! A channel needs the permissions of a topic of its name.
 //! Invariant: a subscription gets only the messages that its caller may read now, whatever its pattern.
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::NodeId;
 use model::controller::Image;
-use model::controller::security::{Operation, Resource, Right};
+use model::controller::security::{Operation, Permission, Resource};
 use model::level::{Level, LevelTooLow};
 use model::planted::{self, Bug};
 use node_base::rpc::subjects::{Channel, ChannelKind, Interest, Role};
@@ -59,7 +59,7 @@ pub struct Confirmation {
 struct ChannelName<'a>(&'a [u8]);
 
 impl Guarded for ChannelName<'_> {
-    fn rights<'a>(&'a self, operation: Operation, _: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, operation: Operation, _: &'a Image) -> Vec<Permission<'a>> {
         vec![operation.on(Resource { name: String::from_utf8_lossy(self.0), ..Resource::topic("") })]
     }
 }
@@ -97,7 +97,7 @@ impl Subjects {
         ChannelSession { subjects: self.clone(), id: self.new_id(), receiver, own: Mutex::default() }
     }
 
-    /// The entry for publishing. Returns how many subscriptions of the cluster match, whatever their rights.
+    /// The entry for publishing. Returns how many subscriptions of the cluster match, whatever their permissions.
     pub async fn publish_to_channel(
         &self,
         caller: &Caller,
@@ -170,7 +170,7 @@ impl ChannelSession {
     }
 
     /// Subscribes to all names or to none, and waits until the other nodes know of it. Messages may come meanwhile.
-    /// A pattern needs no right, since each message is judged.
+    /// A pattern needs no permission, since each message is judged.
     pub async fn subscribe(
         &self,
         caller: &Arc<Caller>,
@@ -212,7 +212,7 @@ impl ChannelSession {
     }
 
     /// Checks that the client may still read the channels that it has subscribed to by name.
-    pub fn check_rights(&self) -> Result<(), Forbidden> {
+    pub fn check_permissions(&self) -> Result<(), Forbidden> {
         let own = self.own.lock();
         for (name, caller) in own.of(ChannelKind::Plain).iter().chain(own.of(ChannelKind::Sharded)) {
             self.subjects.0.access.authorize(caller, Read, ChannelName(name))?;

@@ -87,7 +87,7 @@ impl Subjects {
             if matches!(envelope.way, Route::Forwarded(wanted) if !wanted.split(' ').any(|group| group == name)) {
                 continue;
             }
-            // In a closed cluster no member stands in for the one whose rights have taken a pushed message.
+            // In a closed cluster no member stands in for the one whose permissions have taken a pushed message.
             let only = match envelope.way {
                 Route::Prefer { id, group } if is_closed && group == Some(name) => Some(id),
                 _ => None,

@@ -1,5 +1,5 @@
 //! The entries for one client: subscribing, publishing, and sending it answers. Subjects are routing keys of the
-//! exchange `amq.nats`, and need the rights that those do.
+//! exchange `amq.nats`, and need the permissions that those do.
 //! Invariant: nothing is sent to a subject in a client's name unless the client may publish there.
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use model::controller::Image;
-use model::controller::security::{Authorization, Operation, Resource, Right};
+use model::controller::security::{Authorization, Operation, Permission, Resource};
 use model::controller::topology::{Queue, SUBJECTS_EXCHANGE, SubjectStream};
 use model::exchange::{ArgValue, Headers, Routed};
 use model::subject;
@@ -103,11 +103,11 @@ pub struct PublishTargets {
 }
 
 impl Guarded for Receivers<'_> {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         self.0.iter().filter_map(|queue| on_topic_of(queue, operation, image)).collect()
     }
 
-    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn strict_permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         self.0.iter().flat_map(|queue| beyond_grant(queue, operation, image)).collect()
     }
 }
@@ -171,7 +171,7 @@ impl SubjectSession {
         }
     }
 
-    /// Asks for a right on `amq.nats`, and on one of its keys.
+    /// Asks for a permission on `amq.nats`, and on one of its keys.
     pub fn authorize_key<A: Action>(&self, action: A, key: Option<&str>) -> Result<(), Forbidden> {
         let exchange = Resource::exchange(&self.vhost, SUBJECTS_EXCHANGE);
         if let Some(key) = key {
@@ -261,7 +261,7 @@ impl SubjectSession {
     }
 
     /// The only receiver that [`Self::send`] would give a message of the stream to, if there is just one. A caller that
-    /// delivers to it must ask again after each wait, since subscriptions and rights change.
+    /// delivers to it must ask again after each wait, since subscriptions and permissions change.
     pub fn sole_receiver(&self, inbox: &ReplyInbox, stream: &str) -> Option<Arc<dyn Receiver>> {
         self.subjects.sole_receiver(&self.vhost, &inbox.0, stream)
     }

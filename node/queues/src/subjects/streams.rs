@@ -1,4 +1,4 @@
-//! Finds, makes, changes and deletes the streams that listen to subjects. They need Kafka's rights on their topic.
+//! Finds, makes, changes and deletes the streams that listen to subjects. They need Kafka's permissions on their topic.
 //! Invariant: any log can be read by its name, but only a stream that was made here is changed here.
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl Subjects {
         }
     }
 
-    /// What the rights to a stream's messages are asked for. This node's image may lack the stream.
+    /// What the permissions to a stream's messages are asked for. This node's image may lack the stream.
     pub(super) fn guard_of(&self, vhost: &str, name: &str) -> Box<dyn Guarded> {
         match self.find(vhost, name) {
             Some(stream) => Box::new(stream),

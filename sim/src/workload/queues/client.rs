@@ -30,7 +30,7 @@ const CHANNEL: u16 = 1;
 const ACCESS_REFUSED: u16 = 403;
 const NOT_ALLOWED: u16 = 530;
 
-/// The server has closed the channel or rejected the virtual host, because the user lacks a right.
+/// The server has closed the channel or rejected the virtual host, because the user lacks a permission.
 #[derive(Debug)]
 pub struct Forbidden;
 

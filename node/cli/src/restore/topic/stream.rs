@@ -137,7 +137,7 @@ fn wanted(options: &Options, old: &StreamDeclaration) -> StreamDeclaration {
     new
 }
 
-/// Asks for a dry run. `None`, after a warning, if the cluster or the caller's rights allow only a topic.
+/// Asks for a dry run. `None`, after a warning, if the cluster or the caller's permissions allow only a topic.
 async fn preview(
     admin: &str,
     request: &RestoreRequest,

@@ -166,7 +166,7 @@ impl EntryReport {
 impl QueueInspection {
     /// Whether an ACL on the stream's name or on its topic lets the caller read it.
     fn may_read_by_acl(&self, caller: &Caller, stream: &StreamHandle) -> bool {
-        let may_read = |guarded: &dyn Guarded| self.cluster.access().has_rights(caller, Operation::Read, guarded);
+        let may_read = |guarded: &dyn Guarded| self.cluster.access().has_permissions(caller, Operation::Read, guarded);
         may_read(stream) || self.cluster.image().topic_by_id(stream.queue().topic).is_some_and(|topic| may_read(topic))
     }
 
@@ -183,7 +183,7 @@ impl QueueInspection {
         if self.may_read_by_acl(caller, &stream) {
             return Ok(Permit::node(stream));
         }
-        if self.cluster.access().has_rights(caller, Operation::Read, queue) {
+        if self.cluster.access().has_permissions(caller, Operation::Read, queue) {
             return self.cluster.access().authorize(caller, Read, queue.clone()).map(StreamHandle::permit_of);
         }
         self.cluster.access().authorize(caller, Read, stream)
@@ -192,7 +192,9 @@ impl QueueInspection {
     /// Like [`Self::authorize_stream`] for what a page shows unasked: a rejection is neither listed nor logged.
     pub fn readable_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> Option<Permit<Read, StreamHandle>> {
         let stream = StreamHandle::from_queue(queue.clone());
-        if self.may_read_by_acl(caller, &stream) || self.cluster.access().has_rights(caller, Operation::Read, queue) {
+        if self.may_read_by_acl(caller, &stream)
+            || self.cluster.access().has_permissions(caller, Operation::Read, queue)
+        {
             return Some(Permit::node(stream));
         }
         self.cluster.access().authorize_quietly(caller, Read, stream)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join, join_all, ready};
 use model::controller::Image;
-use model::controller::security::{self, Resource, Right};
+use model::controller::security::{self, Permission, Resource};
 use model::controller::topology::{Queue, Route};
 use model::exchange::Routed;
 use model::planted::{self, Bug};
@@ -210,20 +210,20 @@ fn send_copy(queues: &Queues, queue: Arc<Queue>, message: Message) -> BoxFuture<
 
 /// The exchange is asked for again, since a transaction may have kept the message for long.
 impl Guarded for Routing {
-    fn rights<'a>(&'a self, operation: security::Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, operation: security::Operation, image: &'a Image) -> Vec<Permission<'a>> {
         let Publication { vhost, content, keys, .. } = &self.publication;
         let name = content.exchange.to_str().unwrap_or_default();
         let exchange = Resource::exchange(vhost, name);
 
-        let mut rights = vec![operation.on(exchange.clone())];
+        let mut permissions = vec![operation.on(exchange.clone())];
         if has_topic_keys(image, vhost, name) {
-            rights.extend(keys.iter().map(|key| operation.on(exchange.clone().with_key(key_text(key)))));
+            permissions.extend(keys.iter().map(|key| operation.on(exchange.clone().with_key(key_text(key)))));
         }
-        rights.extend(self.queues().filter_map(|queue| on_topic_of(queue, operation, image)));
-        rights
+        permissions.extend(self.queues().filter_map(|queue| on_topic_of(queue, operation, image)));
+        permissions
     }
 
-    fn strict_rights<'a>(&'a self, operation: security::Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn strict_permissions<'a>(&'a self, operation: security::Operation, image: &'a Image) -> Vec<Permission<'a>> {
         self.queues().flat_map(|queue| beyond_grant(queue, operation, image)).collect()
     }
 }

@@ -1,5 +1,5 @@
 //! Finds and makes the log of Redis' strings, which has one record for each key and never drops one by itself.
-//! Invariant: the handle carries no right. Whoever uses it asks for the rights to each key.
+//! Invariant: the handle carries no permission. Whoever uses it asks for the permissions to each key.
 use model::controller::image::Configs;
 use model::controller::topology::{DEFAULT_VHOST, PutStrings, TopologyChange};
 use model::level::Level;
@@ -43,7 +43,7 @@ impl StreamLogs {
         self.cluster.image.borrow().streams().strings().cloned().map(StreamHandle::from_queue)
     }
 
-    /// Makes the log if it is missing. The caller has checked the right to write a key.
+    /// Makes the log if it is missing. The caller has checked the permission to write a key.
     pub async fn ensure_strings_log(&self) -> Result<StreamHandle, KeyError> {
         if let Some(log) = self.strings_log() {
             return Ok(log);

@@ -143,7 +143,7 @@ impl QueueDeclaration {
 }
 
 impl QueueTopology {
-    /// The change that declaring this queue would make, so that a form can check it and its rights beforehand.
+    /// The change that declaring this queue would make, so that a form can check it and its permissions beforehand.
     ///
     /// # Errors
     /// An argument is rejected.

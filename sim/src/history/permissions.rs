@@ -53,12 +53,12 @@ impl Rules {
 
     pub fn allow(self, act: Act) -> bool {
         let terms = if matches!(act, Act::Fetch | Act::Consume | Act::ConsumeKey) { self.read } else { self.write };
-        let has_right = match act {
+        let has_permission = match act {
             Act::Produce | Act::Fetch => terms.is_allowed,
             Act::Publish | Act::Consume => self.has_grant && terms.is_granted,
             Act::PublishToKey | Act::ConsumeKey => self.has_grant && terms.is_granted && terms.is_allowed,
         };
-        self.has_user && (self.mode != Authorization::Closed || (has_right && !terms.is_denied))
+        self.has_user && (self.mode != Authorization::Closed || (has_permission && !terms.is_denied))
     }
 }
 
@@ -82,7 +82,7 @@ pub struct Decision {
 }
 
 #[derive(Default)]
-pub struct Rights {
+pub struct Permissions {
     /// Whether the queue exists.
     pub has_queue: bool,
     /// Whether the Redis stream exists, which it does before the queue if at all.
@@ -92,7 +92,7 @@ pub struct Rights {
     pub decisions: Vec<Decision>,
 }
 
-impl Rights {
+impl Permissions {
     /// What the tenant does in this run.
     pub fn acts(&self) -> Vec<Act> {
         let mut acts = Act::ON_QUEUE.to_vec();

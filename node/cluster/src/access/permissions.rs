@@ -1,11 +1,11 @@
-//! The rights that each thing and each command needs, for every door.
-//! Invariant: a command that no client sends needs every right on the cluster.
+//! The permissions that each thing and each command needs, for every door.
+//! Invariant: a command that no client sends needs every permission on the cluster.
 use std::sync::Arc;
 
 use model::config::share::DEAD_LETTER_TOPIC;
 use model::controller::image::Configs;
 use model::controller::security::Operation::{self, *};
-use model::controller::security::{Kind, Resource, Right};
+use model::controller::security::{Kind, Permission, Resource};
 use model::controller::topology::{
     Arguments, ExchangeSpec, NewQueue, NewStream, Policy, PutStream, Queue, SUBJECTS_EXCHANGE, TopologyChange,
     is_topic_name, topic_name,
@@ -25,7 +25,7 @@ use node_base::router::shard::{GroupHeartbeat, JoinRequest};
 use super::logs::{beyond_grant, has_topic_keys, on_topic_of};
 use super::{Guarded, strict};
 
-const EVERYTHING: Right<'static> = All.on(Resource::CLUSTER);
+const EVERYTHING: Permission<'static> = All.on(Resource::CLUSTER);
 
 /// A consumer group, by its id.
 #[derive(Clone, Copy, Debug)]
@@ -34,19 +34,19 @@ pub struct GroupName<'a>(pub &'a str);
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionalId<'a>(pub &'a str);
 
-/// Implements [`Guarded`] for types that need one right.
-macro_rules! one_right {
-    ($($type:ty: |$it:pat_param, $operation:pat_param| $right:expr;)*) => {$(
+/// Implements [`Guarded`] for types that need one permission.
+macro_rules! one_permission {
+    ($($type:ty: |$it:pat_param, $operation:pat_param| $permission:expr;)*) => {$(
         impl Guarded for $type {
-            fn rights<'a>(&'a self, $operation: Operation, _: &'a Image) -> Vec<Right<'a>> {
+            fn permissions<'a>(&'a self, $operation: Operation, _: &'a Image) -> Vec<Permission<'a>> {
                 let $it = self;
-                vec![$right]
+                vec![$permission]
             }
         }
     )*};
 }
 
-one_right! {
+one_permission! {
     Resource<'_>: |resource, operation| operation.on(resource.clone());
     Topic: |topic, operation| operation.on(Resource::topic(&topic.name));
     GroupName<'_>: |group, operation| operation.on(Resource::group(group.0));
@@ -62,22 +62,22 @@ one_right! {
 }
 
 impl<T: Guarded> Guarded for &T {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        T::rights(self, operation, image)
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        T::permissions(self, operation, image)
     }
 
-    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        T::strict_rights(self, operation, image)
+    fn strict_permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        T::strict_permissions(self, operation, image)
     }
 }
 
 impl<T: Guarded> Guarded for Arc<T> {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        T::rights(self, operation, image)
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        T::permissions(self, operation, image)
     }
 
-    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        T::strict_rights(self, operation, image)
+    fn strict_permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        T::strict_permissions(self, operation, image)
     }
 }
 
@@ -90,13 +90,13 @@ fn configured(resource: &ConfigResource) -> Resource<'_> {
 }
 
 impl Guarded for (ConfigResource, Configs) {
-    fn rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         configuring(image, &self.0, self.1.get(DEAD_LETTER_TOPIC).into_iter())
     }
 }
 
 impl Guarded for IncrementalChange {
-    fn rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         let sets = self.ops.iter().filter(|op| op.key == DEAD_LETTER_TOPIC && op.kind != OpKind::Delete);
         configuring(image, &self.resource, sets.filter_map(|op| op.value.as_ref()))
     }
@@ -107,31 +107,33 @@ fn configuring<'a>(
     image: &Image,
     resource: &'a ConfigResource,
     letter_topics: impl Iterator<Item = &'a String>,
-) -> Vec<Right<'a>> {
-    let mut rights = vec![AlterConfigs.on(configured(resource))];
+) -> Vec<Permission<'a>> {
+    let mut permissions = vec![AlterConfigs.on(configured(resource))];
     if let ConfigResource::Group(group) = resource {
         let known = image.configs().group_value(group, DEAD_LETTER_TOPIC, None);
         for topic in letter_topics.filter(|topic| !topic.is_empty() && topic.as_str() != known) {
-            rights.extend([Read.on(Resource::group(group)), Write.on(Resource::topic(topic))]);
+            permissions.extend([Read.on(Resource::group(group)), Write.on(Resource::topic(topic))]);
         }
     }
-    rights
+    permissions
 }
 
 impl Guarded for TopicRef {
-    fn rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         match self {
             TopicRef::Name(name) => vec![Delete.on(Resource::topic(name))],
             // The controller may know a topic that this image lacks.
-            TopicRef::Id(id) => image.topic_by_id(*id).map_or(vec![EVERYTHING], |topic| topic.rights(Delete, image)),
+            TopicRef::Id(id) => {
+                image.topic_by_id(*id).map_or(vec![EVERYTHING], |topic| topic.permissions(Delete, image))
+            }
         }
     }
 }
 
 impl Guarded for controller::Command {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        fn each<'a>(parts: &'a [impl Guarded], image: &'a Image) -> Vec<Right<'a>> {
-            parts.iter().flat_map(|part| part.rights(All, image)).collect()
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        fn each<'a>(parts: &'a [impl Guarded], image: &'a Image) -> Vec<Permission<'a>> {
+            parts.iter().flat_map(|part| part.permissions(All, image)).collect()
         }
         match self {
             Self::CreateTopics(create) => each(&create.topics, image),
@@ -141,100 +143,103 @@ impl Guarded for controller::Command {
             Self::IncrementalAlterConfigs(alter) => each(&alter.changes, image),
             Self::UpdateFeatures(update) => each(&update.updates, image),
             Self::Place { what: Placing::AlterReplicas(alter), .. } => each(&alter.changes, image),
-            Self::Topology(command) => command.rights(operation, image),
+            Self::Topology(command) => command.permissions(operation, image),
             Self::SwitchStreams(_) => vec![Alter.on(Resource::CLUSTER)],
             _ => vec![EVERYTHING],
         }
     }
 
-    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        if let Self::Topology(command) = self { command.strict_rights(operation, image) } else { Vec::new() }
+    fn strict_permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        if let Self::Topology(command) = self { command.strict_permissions(operation, image) } else { Vec::new() }
     }
 }
 
 impl Guarded for JoinRequest {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        self.join.who.rights(operation, image)
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        self.join.who.permissions(operation, image)
     }
 }
 
 impl Guarded for GroupHeartbeat {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        heartbeat_rights(self.beat.who.rights(operation, image), self.names.as_deref())
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
+        heartbeat_permissions(self.beat.who.permissions(operation, image), self.names.as_deref())
     }
 }
 
 /// The response to a heartbeat tells of the topics that the member names.
-pub fn heartbeat_rights<'a>(mut on_group: Vec<Right<'a>>, names: Option<&'a [String]>) -> Vec<Right<'a>> {
+pub fn heartbeat_permissions<'a>(
+    mut on_group: Vec<Permission<'a>>,
+    names: Option<&'a [String]>,
+) -> Vec<Permission<'a>> {
     on_group.extend(names.into_iter().flatten().map(|topic| Operation::Describe.on(Resource::topic(topic))));
     on_group
 }
 
 impl Guarded for Commit {
-    fn rights<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Right<'a>> {
-        let mut rights = vec![Read.on(Resource::group(&self.who.group))];
-        rights.extend(self.offsets.iter().map(|(_, offset)| Read.on(Resource::topic(&offset.name))));
-        rights
+    fn permissions<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Permission<'a>> {
+        let mut permissions = vec![Read.on(Resource::group(&self.who.group))];
+        permissions.extend(self.offsets.iter().map(|(_, offset)| Read.on(Resource::topic(&offset.name))));
+        permissions
     }
 }
 
 impl Guarded for coordinator::Command {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         let (operation, group, topics): (_, _, Vec<&String>) = match self {
             Self::Leave { group, .. } => (Read, group, Vec::new()),
-            Self::Commit(commit) => return commit.rights(operation, image),
+            Self::Commit(commit) => return commit.permissions(operation, image),
             Self::DeleteGroup(group) => (Delete, group, Vec::new()),
             Self::DeleteOffsets { group, topic_partitions } => {
                 (Delete, group, topic_partitions.iter().map(|(_, topic)| topic).collect())
             }
             _ => return vec![EVERYTHING],
         };
-        let mut rights = vec![operation.on(Resource::group(group))];
-        rights.extend(topics.into_iter().map(|topic| Read.on(Resource::topic(topic))));
-        rights
+        let mut permissions = vec![operation.on(Resource::group(group))];
+        permissions.extend(topics.into_iter().map(|topic| Read.on(Resource::topic(topic))));
+        permissions
     }
 }
 
 /// An ACL that denies the queue's topic also rejects the queue. One that allows the topic replaces no grant.
 impl Guarded for Queue {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         let on_topic = match operation {
             Read | Write => Some(operation),
             // A queue that exists is configured by deleting it.
             Configure if self.made_topic => Some(Delete),
             _ => None,
         };
-        let mut rights = vec![operation.on(Resource::queue(&self.vhost, &self.name))];
-        rights.extend(on_topic.and_then(|operation| on_topic_of(self, operation, image)));
-        rights
+        let mut permissions = vec![operation.on(Resource::queue(&self.vhost, &self.name))];
+        permissions.extend(on_topic.and_then(|operation| on_topic_of(self, operation, image)));
+        permissions
     }
 
-    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn strict_permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         beyond_grant(self, operation, image)
     }
 }
 
 impl Guarded for TopologyCommand {
-    fn rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn permissions<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         use TopologyChange::*;
         let vhost = self.vhost.as_str();
         match &self.change {
             DeclareQueueApart(new, _) => declaring_queue(image, vhost, new),
             DeclareStream(NewStream { queue: new, may_take_topic: false, .. }) => declaring_queue(image, vhost, new),
             DeclareQueue(new) | DeclareQueueAs(new, _) | DeclareStream(NewStream { queue: new, .. }) => {
-                let mut rights = declaring_queue(image, vhost, new);
+                let mut permissions = declaring_queue(image, vhost, new);
                 // The queue takes the records of a topic of its name.
                 if is_topic_name(vhost, &new.name) {
-                    rights.extend([Read, Write].map(|operation| operation.on(Resource::topic(&new.name))));
+                    permissions.extend([Read, Write].map(|operation| operation.on(Resource::topic(&new.name))));
                 }
-                rights
+                permissions
             }
             DeleteQueue { name, .. } => on_queue(image, Configure, vhost, name),
             DeclareExchange { name, spec } | DeclareExchangeAs(name, spec, _) => {
                 declaring_exchange(image, vhost, name, spec)
             }
             DeleteExchange { name, .. } => vec![Configure.on(Resource::exchange(vhost, name))],
-            Bind(binding) | Unbind(binding) => binding_rights(image, vhost, binding),
+            Bind(binding) | Unbind(binding) => binding_permissions(image, vhost, binding),
             SetPolicy { policy, .. }
             | SetPolicyAs(_, policy, _)
             | SetPolicySparingClassic(_, policy, _)
@@ -247,94 +252,97 @@ impl Guarded for TopologyCommand {
         }
     }
 
-    fn strict_rights<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Right<'a>> {
+    fn strict_permissions<'a>(&'a self, _: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         strict::of_topology(self, image)
     }
 }
 
 /// A stream gets what a subscriber of its subjects would.
-fn putting_stream<'a>(image: &'a Image, vhost: &'a str, put: &'a PutStream) -> Vec<Right<'a>> {
+fn putting_stream<'a>(image: &'a Image, vhost: &'a str, put: &'a PutStream) -> Vec<Permission<'a>> {
     let name = image.topic_by_id(put.topic).map_or_else(|| topic_name(vhost, &put.name), |topic| topic.name.clone());
     let topic = Resource { name: name.into(), ..Resource::topic("").in_vhost(vhost) };
     let operation = if put.stream.limits.version == 1 { Create } else { AlterConfigs };
 
     let exchange = Resource::exchange(vhost, SUBJECTS_EXCHANGE);
-    let mut rights = vec![operation.on(topic), Read.on(exchange.clone())];
-    rights.extend(put.stream.subjects.iter().map(|pattern| Read.on(exchange.clone().with_key(binding_key(pattern)))));
-    rights
+    let mut permissions = vec![operation.on(topic), Read.on(exchange.clone())];
+    permissions
+        .extend(put.stream.subjects.iter().map(|pattern| Read.on(exchange.clone().with_key(binding_key(pattern)))));
+    permissions
 }
 
-fn on_queue<'a>(image: &'a Image, operation: Operation, vhost: &'a str, name: &'a str) -> Vec<Right<'a>> {
+fn on_queue<'a>(image: &'a Image, operation: Operation, vhost: &'a str, name: &'a str) -> Vec<Permission<'a>> {
     match image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name)) {
-        Some(queue) => queue.rights(operation, image),
+        Some(queue) => queue.permissions(operation, image),
         None => vec![operation.on(Resource::queue(vhost, name))],
     }
 }
 
 /// A new way for dead letters moves messages, so it needs what moving them by hand would.
-fn declaring_queue<'a>(image: &'a Image, vhost: &'a str, new: &'a NewQueue) -> Vec<Right<'a>> {
+fn declaring_queue<'a>(image: &'a Image, vhost: &'a str, new: &'a NewQueue) -> Vec<Permission<'a>> {
     let queue = |name| image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));
     let arguments = &new.spec.arguments;
     let way =
         |arguments: &Arguments| (arguments.dead_letter_exchange.clone(), arguments.dead_letter_routing_key.clone());
     let is_known = queue(&new.name).is_some_and(|known| way(&known.spec.arguments) == way(arguments));
 
-    let mut rights = vec![Configure.on(Resource::queue(vhost, &new.name))];
+    let mut permissions = vec![Configure.on(Resource::queue(vhost, &new.name))];
     if let Some(exchange) = arguments.dead_letter_exchange.as_ref().filter(|_| !is_known) {
-        rights.extend([Read.on(Resource::queue(vhost, &new.name)), Write.on(Resource::exchange(vhost, exchange))]);
+        permissions.extend([Read.on(Resource::queue(vhost, &new.name)), Write.on(Resource::exchange(vhost, exchange))]);
         match &arguments.dead_letter_routing_key {
-            Some(key) if exchange.is_empty() => rights.extend(queue(key).and_then(|to| on_topic_of(to, Write, image))),
+            Some(key) if exchange.is_empty() => {
+                permissions.extend(queue(key).and_then(|to| on_topic_of(to, Write, image)))
+            }
             Some(key) if has_topic_keys(image, vhost, exchange) => {
-                rights.push(Write.on(Resource::exchange(vhost, exchange).with_key(key)));
+                permissions.push(Write.on(Resource::exchange(vhost, exchange).with_key(key)));
             }
             _ => {}
         }
     }
-    rights
+    permissions
 }
 
-fn declaring_exchange<'a>(image: &Image, vhost: &'a str, name: &'a str, spec: &'a ExchangeSpec) -> Vec<Right<'a>> {
+fn declaring_exchange<'a>(image: &Image, vhost: &'a str, name: &'a str, spec: &'a ExchangeSpec) -> Vec<Permission<'a>> {
     let known = image.topology.vhost(vhost).and_then(|vhost| vhost.exchange(name));
     let is_known = known.is_some_and(|known| known.spec.alternate == spec.alternate);
 
-    let mut rights = vec![Configure.on(Resource::exchange(vhost, name))];
+    let mut permissions = vec![Configure.on(Resource::exchange(vhost, name))];
     if let Some(alternate) = spec.alternate.as_ref().filter(|_| !is_known) {
-        rights.extend([Read.on(Resource::exchange(vhost, name)), Write.on(Resource::exchange(vhost, alternate))]);
+        permissions.extend([Read.on(Resource::exchange(vhost, name)), Write.on(Resource::exchange(vhost, alternate))]);
     }
-    rights
+    permissions
 }
 
 /// A policy that sends dead letters or unroutable messages somewhere needs the same, for all that its pattern matches.
-fn setting_policy<'a>(image: &'a Image, vhost: &'a str, policy: &'a Policy) -> Vec<Right<'a>> {
-    let mut rights = vec![Alter.on(Resource::vhost(vhost))];
+fn setting_policy<'a>(image: &'a Image, vhost: &'a str, policy: &'a Policy) -> Vec<Permission<'a>> {
+    let mut permissions = vec![Alter.on(Resource::vhost(vhost))];
     let (Some(known), Ok(pattern)) = (image.topology.vhost(vhost), Pattern::new(&policy.pattern, NAME_BYTES_MAX))
     else {
-        return rights;
+        return permissions;
     };
     if let Some(exchange) = &policy.definition.dead_letter_exchange {
         let queues = known.queues.values().filter(|queue| pattern.is_match(&queue.name));
-        rights.extend(queues.flat_map(|queue| queue.rights(Read, image)));
-        rights.push(Write.on(Resource::exchange(vhost, exchange)));
+        permissions.extend(queues.flat_map(|queue| queue.permissions(Read, image)));
+        permissions.push(Write.on(Resource::exchange(vhost, exchange)));
     }
     if let Some(alternate) = policy.alternate() {
         let exchanges = known.exchanges.values().filter(|exchange| pattern.is_match(&exchange.name));
-        rights.extend(exchanges.map(|exchange| Read.on(Resource::exchange(vhost, &exchange.name))));
-        rights.push(Write.on(Resource::exchange(vhost, alternate)));
+        permissions.extend(exchanges.map(|exchange| Read.on(Resource::exchange(vhost, &exchange.name))));
+        permissions.push(Write.on(Resource::exchange(vhost, alternate)));
     }
-    rights
+    permissions
 }
 
-fn binding_rights<'a>(image: &'a Image, vhost: &'a str, binding: &'a Binding) -> Vec<Right<'a>> {
-    let mut rights = match &binding.destination {
+fn binding_permissions<'a>(image: &'a Image, vhost: &'a str, binding: &'a Binding) -> Vec<Permission<'a>> {
+    let mut permissions = match &binding.destination {
         Destination::Queue(name) => on_queue(image, Write, vhost, name),
         Destination::Exchange(name) => vec![Write.on(Resource::exchange(vhost, name))],
     };
     let source = Resource::exchange(vhost, &binding.source);
-    rights.push(Read.on(source.clone()));
+    permissions.push(Read.on(source.clone()));
     if has_topic_keys(image, vhost, &binding.source) {
-        rights.push(Read.on(source.with_key(&binding.key)));
+        permissions.push(Read.on(source.with_key(&binding.key)));
     }
-    rights
+    permissions
 }
 
 #[cfg(test)]
@@ -350,10 +358,10 @@ mod tests {
         let all = [AlterConfigs.on(group()), Read.on(group()), Write.on(Resource::topic("dlq.t"))];
         for (topic, needed) in [("dlq.t", &all[..]), ("", &all[..1])] {
             let whole = (resource.clone(), Configs::from([(DEAD_LETTER_TOPIC.to_owned(), topic.to_owned())]));
-            assert_eq!(whole.rights(All, &image), needed);
+            assert_eq!(whole.permissions(All, &image), needed);
             let op = ConfigOp { key: DEAD_LETTER_TOPIC.to_owned(), kind: OpKind::Set, value: Some(topic.to_owned()) };
             let step = IncrementalChange { resource: resource.clone(), ops: vec![op] };
-            assert_eq!(step.rights(All, &image), needed);
+            assert_eq!(step.permissions(All, &image), needed);
         }
     }
 }

@@ -1,9 +1,9 @@
-//! The rights that users have asked this node for and lack, since the cluster was last open.
+//! The permissions that users have asked this node for and lack, since the cluster was last open.
 //! Bounded: a family of names keeps its latest, and a full list forgets its older half, and says so.
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use model::controller::security::{Operation, Resource, Right};
+use model::controller::security::{Operation, Permission, Resource};
 use model::controller::topology::SUBJECTS_EXCHANGE;
 use model::limits::NAME_BYTES_MAX;
 use model::subject::binding_key;
@@ -16,7 +16,7 @@ use super::{Access, Caller, Principal};
 const LACKS_MAX: usize = 4_000;
 
 #[derive(Default)]
-pub(super) struct MissingRights(Mutex<Listed>);
+pub(super) struct MissingPermissions(Mutex<Listed>);
 
 #[derive(Default)]
 struct Listed {
@@ -24,7 +24,7 @@ struct Listed {
     has_forgotten: bool,
 }
 
-impl MissingRights {
+impl MissingPermissions {
     pub(super) fn list(&self) -> Vec<Lack> {
         self.0.lock().by_user.values().cloned().collect()
     }
@@ -40,16 +40,16 @@ impl MissingRights {
 
 impl Access {
     /// Skips a caller without a login, which is listed as an insecure client.
-    pub(super) fn note_lack(&self, caller: &Caller, right: &Right<'static>, is_served: bool) {
+    pub(super) fn note_lack(&self, caller: &Caller, permission: &Permission<'static>, is_served: bool) {
         let Principal::User { name, .. } = &caller.principal else { return };
-        let key = (name.clone(), Family::of(right));
-        let mut listed = self.0.missing_rights.0.lock();
+        let key = (name.clone(), Family::of(permission));
+        let mut listed = self.0.missing_permissions.0.lock();
         let known = listed.by_user.get(&key);
         let times = known.map_or(0, |lack| lack.times) + 1;
         let is_served = is_served || known.is_some_and(|lack| lack.is_served);
         let address = caller.address.ip().to_canonical();
         let last_ms = self.clock().wall_ms();
-        let lack = Lack { user: name.clone(), address, right: right.clone(), times, last_ms, is_served };
+        let lack = Lack { user: name.clone(), address, permission: permission.clone(), times, last_ms, is_served };
         listed.by_user.insert(key, lack);
 
         if listed.by_user.len() > LACKS_MAX {
@@ -59,15 +59,20 @@ impl Access {
         }
     }
 
-    /// A rejection ends a request at its first missing right, but the rules for `amq.nats` and for its subjects are
-    /// only of use together. The list leaves out what is noted here and allowed.
-    pub(super) fn note_companions<'a>(&self, caller: &Caller, refused: &Right<'_>, all: impl Fn() -> Vec<Right<'a>>) {
+    /// A rejection ends a request at its first missing permission, but the rules for `amq.nats` and for its subjects
+    /// are only of use together. The list leaves out what is noted here and allowed.
+    pub(super) fn note_companions<'a>(
+        &self,
+        caller: &Caller,
+        refused: &Permission<'_>,
+        all: impl Fn() -> Vec<Permission<'a>>,
+    ) {
         if subject_of(&refused.resource).is_some() {
             let exchange = Resource { key: None, ..refused.resource.clone() };
             self.note_lack(caller, &refused.operation.on(exchange).owned(), false);
         } else if is_of_subjects(&refused.resource) {
-            for right in all().iter().filter(|right| subject_of(&right.resource).is_some()) {
-                self.note_lack(caller, &shortened(right), false);
+            for permission in all().iter().filter(|permission| subject_of(&permission.resource).is_some()) {
+                self.note_lack(caller, &shortened(permission), false);
             }
         }
     }
@@ -76,11 +81,11 @@ impl Access {
     /// `subject` comes. The entry names the pattern, unless the rules leave out only single subjects of it.
     pub fn note_withheld(&self, caller: &Caller, vhost: &str, pattern: &str, subject: Option<&str>) {
         let exchange = Resource::exchange(vhost, SUBJECTS_EXCHANGE);
-        if subject.is_some() && !self.has_rights(caller, Operation::Read, &exchange) {
+        if subject.is_some() && !self.has_permissions(caller, Operation::Read, &exchange) {
             self.note_lack(caller, &shortened(&Operation::Read.on(exchange.clone())), false);
         }
 
-        let may_read = |key: &str| self.has_rights(caller, Operation::Read, &exchange.clone().with_key(key));
+        let may_read = |key: &str| self.has_permissions(caller, Operation::Read, &exchange.clone().with_key(key));
         if subject.is_some_and(may_read) {
             return;
         }
@@ -93,11 +98,12 @@ impl Access {
     }
 }
 
-/// A right as it is kept and shown. A client's texts have any length; one that is cut is still too long for a rule.
-pub(super) fn shortened(right: &Right<'_>) -> Right<'static> {
+/// A permission as it is kept and shown. A client's texts have any length; one that is cut is still too long for a
+/// rule.
+pub(super) fn shortened(permission: &Permission<'_>) -> Permission<'static> {
     let cut = |text: &Cow<'_, str>| Cow::Owned(text[..text.ceil_char_boundary(NAME_BYTES_MAX + 1)].to_owned());
-    let Resource { kind, name, vhost, key } = &right.resource;
-    right.operation.on(Resource {
+    let Resource { kind, name, vhost, key } = &permission.resource;
+    permission.operation.on(Resource {
         kind: *kind,
         name: cut(name),
         vhost: vhost.as_ref().map(cut),

@@ -1,4 +1,4 @@
-//! Who may do what in a closed cluster, at every door, against the table in `rights.txt`.
+//! Who may do what in a closed cluster, at every door, against the table in `permissions.txt`.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ pub struct Outcome {
 fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
     let mut heading = "";
-    for line in include_str!("rights.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    for line in include_str!("permissions.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if line.starts_with('[') {
             heading = line.trim_matches(['[', ']']);
             continue;
@@ -53,7 +53,7 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-/// Sends a line in the words of `rights.txt`, for a door other than the console.
+/// Sends a line in the words of `permissions.txt`, for a door other than the console.
 pub fn send_as(site: &Site, user: &str, line: &'static str) -> Outcome {
     Case::new("", line).send(site, user).remove(0)
 }
@@ -96,7 +96,7 @@ fn post_each(site: &Site, users: &BTreeSet<&str>, request: impl Fn(&str) -> (Str
     }
 }
 
-/// A Kafka API and a command of Redis need a case with a user without rights, and a route one with a user who is
+/// A Kafka API and a command of Redis need a case with a user without permissions, and a route one with a user who is
 /// rejected.
 fn assert_complete(site: &Site, cases: &[Case]) {
     let tried = || cases.iter().filter(|case| !case.allowed.is_empty());
@@ -107,7 +107,7 @@ fn assert_complete(site: &Site, cases: &[Case]) {
     };
     let mut keys = Kafka::log_in(site.node().kafka(), "none").keys();
     keys.retain(|key| !LOGIN_KEYS.contains(key) && !has_key(key));
-    assert!(keys.is_empty(), "tests/e2e/security/rights.txt lacks the Kafka APIs {keys:?}");
+    assert!(keys.is_empty(), "tests/e2e/security/permissions.txt lacks the Kafka APIs {keys:?}");
 
     let by_none = || cases.iter().filter(|case| case.allowed.contains(&"none") || case.refused.contains(&"none"));
     let sent = || by_none().filter(|case| case.protocol == "redis").flat_map(|case| case.request.split("; "));
@@ -115,13 +115,13 @@ fn assert_complete(site: &Site, cases: &[Case]) {
     // redis-cli keeps QUIT to itself.
     commands.retain(|name| name != "QUIT");
     commands.retain(|name| !sent().any(|command| format!("{command} ").starts_with(&format!("{name} "))));
-    assert!(commands.is_empty(), "tests/e2e/security/rights.txt lacks Redis' commands {commands:?}");
+    assert!(commands.is_empty(), "tests/e2e/security/permissions.txt lacks Redis' commands {commands:?}");
 
     let calls: Vec<Call> = tried().filter(|case| !case.refused.is_empty()).flat_map(Case::calls).collect();
-    let is_lacking = |row: &Row| row.asks_for_rights() && !calls.iter().any(|call| is_route_of(row, call));
+    let is_lacking = |row: &Row| row.asks_for_permissions() && !calls.iter().any(|call| is_route_of(row, call));
     let routes: Vec<String> =
         table().into_iter().filter(is_lacking).map(|row| format!("{} {}", row.method, row.path)).collect();
-    assert!(routes.is_empty(), "tests/e2e/security/rights.txt lacks {routes:#?}");
+    assert!(routes.is_empty(), "tests/e2e/security/permissions.txt lacks {routes:#?}");
 }
 
 fn is_route_of(row: &Row, call: &Call) -> bool {

@@ -1,4 +1,4 @@
-//! A right: one operation on one resource. Every door asks in these words.
+//! A permission: one operation on one resource. Every door asks in these words.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -90,7 +90,7 @@ pub struct Resource<'a> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Right<'a> {
+pub struct Permission<'a> {
     pub operation: Operation,
     pub resource: Resource<'a>,
 }
@@ -156,13 +156,13 @@ impl<'a> Resource<'a> {
 }
 
 impl Operation {
-    pub const fn on(self, resource: Resource<'_>) -> Right<'_> {
-        Right { operation: self, resource }
+    pub const fn on(self, resource: Resource<'_>) -> Permission<'_> {
+        Permission { operation: self, resource }
     }
 }
 
-impl Right<'_> {
-    pub fn owned(&self) -> Right<'static> {
+impl Permission<'_> {
+    pub fn owned(&self) -> Permission<'static> {
         let own = |text: &Cow<'_, str>| Cow::Owned(text.to_string());
         let Resource { kind, name, vhost, key } = &self.resource;
         let (vhost, key) = (vhost.as_ref().map(own), key.as_ref().map(own));
@@ -185,7 +185,7 @@ impl fmt::Display for Resource<'_> {
     }
 }
 
-impl fmt::Display for Right<'_> {
+impl fmt::Display for Permission<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.operation.word(), self.resource)
     }
