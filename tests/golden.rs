@@ -13,7 +13,7 @@ const LINE_BYTES: usize = 32;
 
 /// The values of one set: those in `<set>.hex`, `<set>.2.hex` and so on.
 pub(crate) struct Golden {
-    /// Folder and name of the set.
+    /// Directory and name of the set.
     set: PathBuf,
     stored: BTreeMap<String, Vec<u8>>,
     files: usize,
@@ -26,8 +26,8 @@ pub(crate) struct Golden {
 ///
 /// # Panics
 /// If a value is decoded or encoded differently from its file, or exists only in the code or only in the files.
-pub(crate) fn check(crate_folder: &str, set: &str, tell: impl FnOnce(&mut Golden)) {
-    let mut golden = Golden::open(Path::new(crate_folder).join("golden").join(set));
+pub(crate) fn check(crate_directory: &str, set: &str, tell: impl FnOnce(&mut Golden)) {
+    let mut golden = Golden::open(Path::new(crate_directory).join("golden").join(set));
     tell(&mut golden);
     golden.finish();
 }

@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run records` from the folder model/.
+//! `cargo +nightly fuzz run records` from the directory model/.
 //! Invariant: whatever the records of a batch are, a stream that reads their sizes and subjects appends it.
 #![no_main]
 

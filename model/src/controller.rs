@@ -182,7 +182,7 @@ pub enum Code {
     /// INVALID_UPDATE_VERSION: the placement has changed since, or a feature has no such level.
     InvalidUpdateVersion = 95,
     UnknownTopicId = 100,
-    /// DUPLICATE_BROKER_REGISTRATION: the node id belongs to another data folder.
+    /// DUPLICATE_BROKER_REGISTRATION: the node id belongs to another data directory.
     DuplicateRegistration = 101,
     NodeNotRegistered = 102,
     ResourceNotFound = 91,

@@ -1,5 +1,5 @@
 //! Golden bytes of entries, and the digests of a log: replicas compare those (`tests/golden.rs`).
-//! The number of a folder is that of the folder format.
+//! The number of a directory is that of the directory format.
 //! Commands in entries are pinned where they are encoded (`raft/golden`).
 
 #[path = "../../tests/golden.rs"]

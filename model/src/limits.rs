@@ -90,7 +90,8 @@ pub const RULES_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const EXPRESSION_BYTES_MAX: usize = 1_024;
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 1_000;
-/// Removed nodes whose data folders are remembered and rejected. A change of the image copies only a pointer to them.
+/// Removed nodes whose data directories are remembered and rejected. A change of the image copies only a pointer to
+/// them.
 pub const RETIRED_NODES_KEPT: usize = 1_000;
 /// Listeners one node may register.
 pub const LISTENERS_PER_NODE_MAX: usize = 16;

@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run point fuzz/corpus/point fuzz/seeds` from the folder node/, once the corpus' folder
+//! `cargo +nightly fuzz run point fuzz/corpus/point fuzz/seeds` from the directory node/, once the corpus' directory
 //! exists. An input is the JSON of a point, a line feed, and frames. The target fills in the checksums.
 //! Invariant: no name, point or pack makes a reader panic, or allocate by a length that it declares.
 #![no_main]

@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run backup COPY` from the folder raft/, where COPY is a spare copy of a small backup.
+//! `cargo +nightly fuzz run backup COPY` from the directory raft/, where COPY is a spare copy of a small backup.
 //! Invariant: no file of a backup makes its reader panic, and metadata that decodes can be written and read again.
 #![no_main]
 

@@ -1,5 +1,5 @@
-//! Golden bytes of the rows and messages of replicas (`tests/golden.rs`). A folder's number is the peer format or the
-//! data folder format.
+//! Golden bytes of the rows and messages of replicas (`tests/golden.rs`). A directory's number is the peer format or
+//! the data directory format.
 
 mod controller;
 mod coordinator;

@@ -51,21 +51,21 @@ mod rocks {
 
     struct OnRocks(Kind);
 
-    /// A temporary folder that is removed only after RocksDB has closed it.
-    struct Folder(tempfile::TempDir);
+    /// A temporary directory that is removed only after RocksDB has closed it.
+    struct Directory(tempfile::TempDir);
 
-    impl Drop for Folder {
+    impl Drop for Directory {
         fn drop(&mut self) {
             assert!(std::thread::panicking() || wait_closed(self.0.path(), Duration::from_secs(60)), "left open");
         }
     }
 
-    impl StoreBuilder<TypeConfig, LogStore, StateMachine, Folder> for OnRocks {
-        async fn build(&self) -> Result<(Folder, LogStore, StateMachine), StorageError<TypeConfig>> {
-            let folder = Folder(tempfile::tempdir().unwrap());
-            let engine = RocksEngine::open(folder.0.path(), RocksOptions::default()).unwrap();
+    impl StoreBuilder<TypeConfig, LogStore, StateMachine, Directory> for OnRocks {
+        async fn build(&self) -> Result<(Directory, LogStore, StateMachine), StorageError<TypeConfig>> {
+            let directory = Directory(tempfile::tempdir().unwrap());
+            let engine = RocksEngine::open(directory.0.path(), RocksOptions::default()).unwrap();
             let (log, machine) = stores(engine, self.0).await;
-            Ok((folder, log, machine))
+            Ok((directory, log, machine))
         }
     }
 

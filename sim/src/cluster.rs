@@ -160,7 +160,7 @@ impl Machine {
 
     /// Gives the next processes a place for the archive.
     pub fn archive_to(&mut self, objects: &SimObjects) {
-        self.archive.to = Some(ArchivePlace::Folder(PathBuf::from("/simulated-archive")));
+        self.archive.to = Some(ArchivePlace::Directory(PathBuf::from("/simulated-archive")));
         self.scrub_interval = objects.scrub_interval();
         self.platform.engine = objects.beside(self.platform.engine.clone(), self.host);
     }

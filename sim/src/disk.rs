@@ -152,7 +152,7 @@ impl Disks {
         self.of_node(node).synced()
     }
 
-    /// The format of the folder of `node`, 0 while it is empty.
+    /// The format of the directory of `node`, 0 while it is empty.
     pub fn format(&self, node: u32) -> u32 {
         let row = self.disk(node).and_then(|disk| disk.written_row(GroupId(0), RowKind::Identity));
         row.and_then(|row| row.first_chunk().copied()).map_or(0, u32::from_be_bytes)

@@ -134,12 +134,12 @@ fn sweep_lifecycle(first: u64, last: u64) {
 #[test]
 #[ignore = "test-all: slow"]
 fn seeds_that_once_failed_pass() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds");
     let list = include_str!("../seeds/failed.txt");
     let lines = list.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split(',').next());
     for line in lines {
         let (seed, file) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
-        let file = folder.join(file).display().to_string();
+        let file = directory.join(file).display().to_string();
         let has_schedule = file.ends_with(".jsonl");
         let schedule = if has_schedule { vec!["--schedule", &file] } else { vec!["--old-draw"] };
         if !has_schedule && std::env::var_os("FLOTILLA_LONG").is_none() {

@@ -1,7 +1,7 @@
 //! Committed bytes per second of the committer on RocksDB, beside plain files with append + fdatasync in the same run.
 //! `cargo bench -p storage --features rocks -- [key=value ..]`; keys: seconds entry batch inflight pace groups rounds
-//! folder, and every RocksDB option under its name (memtable memtables recycle wal direct rate blob). Two settings can
-//! be compared in turns: values separated by `/` (direct=true/false).
+//! directory, and every RocksDB option under its name (memtable memtables recycle wal direct rate blob). Two settings
+//! can be compared in turns: values separated by `/` (direct=true/false).
 #![allow(clippy::disallowed_methods, reason = "measures real time on real threads")]
 
 use std::fs::File;
@@ -25,9 +25,9 @@ fn main() {
     for round in 0..rounds {
         for variant in 0..variants {
             let settings = Settings::parse(&words, variant);
-            let folder = tempfile::tempdir_in(&settings.folder).expect("folder");
-            let files = plain_files(folder.path(), &settings);
-            let store = committer(folder.path(), &settings);
+            let directory = tempfile::tempdir_in(&settings.directory).expect("folder");
+            let files = plain_files(directory.path(), &settings);
+            let store = committer(directory.path(), &settings);
             println!(
                 "round {round} {:<24} {} | plain files {files:.0} MB/s | ratio {:.2}",
                 settings.differing,
@@ -47,7 +47,7 @@ struct Settings {
     pace: f64,
     groups: u32,
     rounds: usize,
-    folder: String,
+    directory: String,
     rocks: RocksOptions,
     differing: String,
 }
@@ -62,7 +62,7 @@ impl Settings {
             pace: f64::INFINITY,
             groups: 8,
             rounds: 1,
-            folder: std::env::temp_dir().to_string_lossy().into_owned(),
+            directory: std::env::temp_dir().to_string_lossy().into_owned(),
             rocks: RocksOptions::default(),
             differing: String::new(),
         };
@@ -88,7 +88,7 @@ impl Settings {
             "pace" => self.pace = number::<f64>(value) * 1e6,
             "groups" => self.groups = number(value),
             "rounds" => self.rounds = number(value),
-            "folder" => self.folder = value.into(),
+            "folder" => self.directory = value.into(),
             "memtable" => rocks.memtable_bytes = number::<usize>(value) << 20,
             "memtables" => rocks.memtables = number(value),
             "recycle" => rocks.recycled_wal_files = number(value),
@@ -101,7 +101,7 @@ impl Settings {
     }
 }
 
-/// The values of `key=value/value`, one for each variant; a folder is one value.
+/// The values of `key=value/value`, one for each variant; a directory is one value.
 fn values(word: &str) -> Vec<&str> {
     let (key, values) = word.split_once('=').expect("key=value");
     if key == "folder" { vec![values] } else { values.split('/').collect() }
@@ -122,14 +122,14 @@ fn noise(bytes: usize) -> Bytes {
 }
 
 /// Three threads, each appending 1 MiB and fdatasync to its own file: what a log of plain files gets.
-fn plain_files(folder: &Path, settings: &Settings) -> f64 {
+fn plain_files(directory: &Path, settings: &Settings) -> f64 {
     let block = noise(1 << 20);
     let time = Duration::from_secs_f64(settings.seconds / 2.0);
     let started = Instant::now();
     let writers: Vec<_> = (0..3)
         .map(|number| {
             let block = block.clone();
-            let path = folder.join(format!("plain-{number}"));
+            let path = directory.join(format!("plain-{number}"));
             std::thread::spawn(move || {
                 let mut file = File::create(&path).expect("file");
                 let mut bytes = 0;
@@ -188,9 +188,9 @@ fn rss_mb() -> u64 {
     number::<u64>(line.split_whitespace().nth(1).expect("kB")) / 1024
 }
 
-fn committer(folder: &Path, settings: &Settings) -> Measured {
+fn committer(directory: &Path, settings: &Settings) -> Measured {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("runtime");
-    let engine = RocksEngine::open(&folder.join("store"), settings.rocks.clone()).expect("open");
+    let engine = RocksEngine::open(&directory.join("store"), settings.rocks.clone()).expect("open");
     let (writer, reader) =
         storage::open(engine.clone(), Options { tail_bytes: 8 << 20, ..Options::default() }).expect("open");
     let cpu = cpu_seconds();

@@ -28,27 +28,27 @@ pub enum Error {
     /// No space left on the device.
     #[error("no space left on the device: {0}")]
     Full(String),
-    /// Another process (or another node of this process) has the folder open.
+    /// Another process (or another node of this process) has the directory open.
     #[error("the data directory is in use by another process: {0}")]
     Locked(String),
-    /// The folder belongs to another node or cluster.
+    /// The directory belongs to another node or cluster.
     #[error(
         "the data directory belongs to {found}, but this is {expected}: check the configured directory; \
          nothing was changed"
     )]
     Foreign { found: String, expected: String },
-    /// The folder was written by a newer program.
+    /// The directory was written by a newer program.
     #[error(
         "the data directory has format {found}, but this Flotilla version supports only formats up to {known}: \
          start a newer version; nothing was changed"
     )]
     NewerFormat {
-        /// The format of the folder.
+        /// The format of the directory.
         found: u32,
         /// The newest format this program reads.
         known: u32,
     },
-    /// The folder is marked: its node was removed, or it is an old copy or a duplicate. The text says what to do.
+    /// The directory is marked: its node was removed, or it is an old copy or a duplicate. The text says what to do.
     #[error("{0}")]
     Condemned(String),
     /// Stored bytes are unreadable, or differ from what was written. The replica must be rebuilt from its peers.

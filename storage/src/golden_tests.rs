@@ -1,4 +1,4 @@
-//! Golden bytes of this crate's keys and identity rows (`tests/golden.rs`). A folder's number is the data folder
+//! Golden bytes of this crate's keys and identity rows (`tests/golden.rs`). A directory's number is the data directory
 //! format.
 
 #[path = "../../tests/golden.rs"]
@@ -87,7 +87,7 @@ fn owner() -> Owner {
 }
 
 #[test]
-fn a_folder_says_whose_it_is() {
+fn a_directory_says_whose_it_is() {
     let disk = SimDisk::new(1);
     let store = StoreId(0x0123_4567_89ab_cdef);
     let engine = disk.open();
@@ -109,7 +109,7 @@ fn a_folder_says_whose_it_is() {
 }
 
 #[test]
-fn a_folder_of_level_3_says_so() {
+fn a_directory_of_level_3_says_so() {
     let engine = SimDisk::new(1).open();
     identity::claim(engine.as_ref(), &owner(), StoreId(0x0123_4567_89ab_cdef)).unwrap();
     identity::raise(engine.as_ref(), 3).unwrap();
@@ -124,7 +124,7 @@ fn a_folder_of_level_3_says_so() {
 }
 
 #[test]
-fn a_folder_that_was_condemned_says_why() {
+fn a_directory_that_was_condemned_says_why() {
     let engine = SimDisk::new(1).open();
     identity::condemn(engine.as_ref(), "an old copy").unwrap();
     let key = keys::meta(RowKind::Identity, GroupId(0), b"verdict");

@@ -1,4 +1,4 @@
-//! The engine for the few rows that a running node writes beside the committer, such as the folder's storage level.
+//! The engine for the few rows that a running node writes beside the committer, such as the directory's storage level.
 //! Invariant: a failed sync closes the committer, since a later sync may then succeed and store nothing.
 
 use std::sync::Arc;

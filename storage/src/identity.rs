@@ -1,6 +1,6 @@
-//! The owner and format of a data folder, checked at every start, and the note of a clean shutdown.
-//! Invariants: a folder of another node, another cluster or a newer format is rejected before anything is changed; a
-//! condemned folder is rejected until its mark is lifted.
+//! The owner and format of a data directory, checked at every start, and the note of a clean shutdown.
+//! Invariants: a directory of another node, another cluster or a newer format is rejected before anything is changed; a
+//! condemned directory is rejected until its mark is lifted.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{Engine, Op, Table};
 use crate::{Error, RowKind, codec, compression, keys};
 
-/// The format of a new data folder. Older builds can open the folder until [`raise`] changes its format.
+/// The format of a new data directory. Older builds can open the directory until [`raise`] changes its format.
 pub const FIRST_FORMAT: u32 = 1;
-/// The newest format of a data folder that this program reads: the highest level of `storage.version`.
+/// The newest format of a data directory that this program reads: the highest level of `storage.version`.
 pub const FORMAT: u32 = model::controller::STORAGE_VERSION.max as u32;
 
 const ROW_BYTES_MAX: usize = 4096;
@@ -26,7 +26,7 @@ const UNKNOWN_PLACE: u64 = 0;
 /// The term of each group that a node led.
 pub type Terms = BTreeMap<GroupId, u64>;
 
-/// The node that opens a folder.
+/// The node that opens a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The node's configured id.
@@ -35,21 +35,21 @@ pub struct Owner {
     pub cluster: Option<String>,
 }
 
-/// The identity that a folder stores.
+/// The identity that a directory stores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Format of keys and values in this folder.
+    /// Format of keys and values in this directory.
     pub format: u32,
-    /// Random, one per folder: a wiped disk has another.
+    /// Random, one per directory: a wiped disk has another.
     pub store: StoreId,
-    /// The node that created the folder.
+    /// The node that created the directory.
     pub node: NodeId,
-    /// The folder's cluster, once known.
+    /// The directory's cluster, once known.
     pub cluster: Option<String>,
 }
 
-/// Reads the folder's identity; `None` if the folder is new. The format is checked first, so that a newer layout is
-/// never misread.
+/// Reads the directory's identity; `None` if the directory is new. The format is checked first, so that a newer layout
+/// is never misread.
 ///
 /// # Errors
 /// `NewerFormat`, `Decode`, or the engine's error.
@@ -65,8 +65,8 @@ pub fn read(engine: &dyn Engine) -> Result<Option<Identity>, Error> {
     codec::decode(identity, ROW_BYTES_MAX).map(Some)
 }
 
-/// Checks that the folder is the owner's; a new folder becomes the owner's with `fresh` (random) as its store id, a
-/// folder without a cluster takes the owner's. Call it before `open` and before anything else is written.
+/// Checks that the directory is the owner's; a new directory becomes the owner's with `fresh` (random) as its store id,
+/// a directory without a cluster takes the owner's. Call it before `open` and before anything else is written.
 ///
 /// # Errors
 /// `Foreign`, `NewerFormat`, `Condemned`, or what the engine says. Nothing is changed on an error.
@@ -100,10 +100,10 @@ pub fn claim(engine: &dyn Engine, owner: &Owner, fresh: StoreId) -> Result<Ident
     Ok(identity)
 }
 
-/// Raises the folder's format, so that builds which do not know `format` reject the folder. Never lowers it.
+/// Raises the directory's format, so that builds which do not know `format` reject the directory. Never lowers it.
 ///
 /// # Errors
-/// `Corrupt` if the folder is unclaimed, or the engine's error.
+/// `Corrupt` if the directory is unclaimed, or the engine's error.
 pub fn raise(engine: &dyn Engine, format: u32) -> Result<(), Error> {
     let Some(identity) = read(engine)? else {
         return Err(Error::Corrupt("the data directory has no node identity".to_owned()));
@@ -119,7 +119,8 @@ pub(crate) fn allows_compression(engine: &dyn Engine) -> bool {
     matches!(read(engine), Ok(Some(identity)) if identity.format >= compression::LEVEL as u32)
 }
 
-/// Marks the folder as unusable, for example because it is an old copy. `words` tell the operator why. Deletes nothing.
+/// Marks the directory as unusable, for example because it is an old copy. `words` tell the operator why. Deletes
+/// nothing.
 ///
 /// # Errors
 /// The engine's error.
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_claimed_once_and_keeps_its_store_id() {
+    fn a_directory_is_claimed_once_and_keeps_its_store_id() {
         let disk = SimDisk::new(1);
         let first = claim(disk.open().as_ref(), &owner(1, None), StoreId(7)).unwrap();
         assert_eq!((first.store, first.node, first.cluster.clone()), (StoreId(7), NodeId(1), None));
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_a_folder_reports_no_clean_shutdown() {
+    fn a_copy_of_a_directory_reports_no_clean_shutdown() {
         let disk = SimDisk::new(1);
         note_clean_shutdown(disk.open().as_ref(), Terms::new()).unwrap();
         disk.backup();
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_folder_is_refused_in_clear_words() {
+    fn a_foreign_directory_is_refused_in_clear_words() {
         let disk = SimDisk::new(1);
         let engine = disk.open();
         claim(engine.as_ref(), &owner(1, Some("blue")), StoreId(7)).unwrap();
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condemned_folder_is_refused_until_its_mark_is_lifted() {
+    fn a_condemned_directory_is_refused_until_its_mark_is_lifted() {
         let disk = SimDisk::new(1);
         let engine = disk.open();
         claim(engine.as_ref(), &owner(1, None), StoreId(7)).unwrap();

@@ -11,7 +11,7 @@ use crate::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum RowKind {
-    /// Format, store, node and cluster of this folder (one row, group 0; not a row of that group).
+    /// Format, store, node and cluster of this directory (one row, group 0; not a row of that group).
     Identity = 1,
     /// Raft vote.
     Vote = 2,

@@ -1,5 +1,5 @@
-//! Stores the synced sequence numbers that the other nodes reported, so that an old copy of a data folder is detected
-//! even after all nodes have stopped (ADR 065). One row, which older builds ignore.
+//! Stores the synced sequence numbers that the other nodes reported, so that an old copy of a data directory is
+//! detected even after all nodes have stopped (ADR 065). One row, which older builds ignore.
 //! Invariant: a stored number never exceeds what that disk has synced. It may lag, so the row needs no sync of its own.
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ fn key() -> bytes::Bytes {
     keys::meta(RowKind::Identity, GroupId(0), b"peers")
 }
 
-/// The disks as they were last written; none in a folder that has no such row.
+/// The disks as they were last written; none in a directory that has no such row.
 ///
 /// # Errors
 /// `Decode`, or the engine's error.

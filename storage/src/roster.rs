@@ -1,4 +1,4 @@
-//! The roster: one row about the folder's cluster, whose type the node chooses. The node writes it when it founds or
+//! The roster: one row about the directory's cluster, whose type the node chooses. The node writes it when it founds or
 //! joins the cluster, and reads it at every start.
 
 use bytes::Bytes;

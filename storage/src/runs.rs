@@ -1,5 +1,5 @@
-//! Stores the recent starts of this folder's node, and the last run that it has seen of each other node. Together they
-//! tell a folder that went on from a copy that went another way (ADR 065). Two rows, which older builds ignore.
+//! Stores the recent starts of this directory's node, and the last run that it has seen of each other node. Together
+//! they tell a directory that went on from a copy that went another way (ADR 065). Two rows, which older builds ignore.
 //! Invariant: a run reports only sync positions above that of its start, and the next start is at or above them all.
 
 use std::collections::BTreeMap;
@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{Engine, Op, Table};
 use crate::{Error, RowKind, codec, keys};
 
-/// The starts that a folder remembers. They fit one message of the handshake between nodes.
+/// The starts that a directory remembers. They fit one message of the handshake between nodes.
 const STARTS_MAX: usize = 200;
 /// A generous limit: a node takes about 30 bytes.
 const ROW_BYTES_MAX: usize = 1 << 20;
 const STARTS: &[u8] = b"starts";
 const RUNS: &[u8] = b"runs";
 
-/// One start of a process on this folder.
+/// One start of a process on this directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
     pub boot: u64,
@@ -39,14 +39,15 @@ pub struct Run {
 pub type Runs = BTreeMap<NodeId, Run>;
 
 impl Run {
-    /// Whether the folder with these `starts` lacks writes of this run: another process took it to the run's position.
+    /// Whether the directory with these `starts` lacks writes of this run: another process took it to the run's
+    /// position.
     /// False if the starts do not reach back that far.
     pub fn is_lost_in(&self, starts: &[Start]) -> bool {
         starts.iter().rfind(|start| start.synced < self.synced).is_some_and(|start| start.boot != self.boot)
     }
 }
 
-/// Records durably that the process `boot` starts on this folder. Returns the recent starts, oldest first.
+/// Records durably that the process `boot` starts on this directory. Returns the recent starts, oldest first.
 ///
 /// # Errors
 /// `Decode`, or the engine's error.

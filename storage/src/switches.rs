@@ -21,7 +21,7 @@ fn key() -> bytes::Bytes {
     keys::meta(RowKind::Identity, GroupId(0), b"switches")
 }
 
-/// A folder without the row is open.
+/// A directory without the row is open.
 ///
 /// # Errors
 /// `Decode`, or the engine's error.

@@ -18,9 +18,9 @@ fn resident_kib() -> u64 {
 
 #[tokio::test]
 async fn an_idle_store_is_small() {
-    let folder = tempfile::tempdir().expect("folder");
+    let directory = tempfile::tempdir().expect("folder");
     let before = resident_kib();
-    let engine = RocksEngine::open(folder.path(), RocksOptions::default()).expect("open");
+    let engine = RocksEngine::open(directory.path(), RocksOptions::default()).expect("open");
     let (writer, reader) = storage::open(engine, Options::default()).expect("open");
     for group in 1024..1124 {
         support::append(&writer, GroupId(group), support::entries(1..=3, 1, 1_000)).await.expect("append");
@@ -28,6 +28,6 @@ async fn an_idle_store_is_small() {
     let taken = resident_kib().saturating_sub(before);
     assert!(taken < IDLE_KIB_MAX, "{taken} KiB");
     drop((writer, reader));
-    assert!(wait_closed(folder.path(), support::rocks::CLOSED_WITHIN), "the store stays open");
+    assert!(wait_closed(directory.path(), support::rocks::CLOSED_WITHIN), "the store stays open");
     println!("an idle store with 100 groups takes {taken} KiB");
 }

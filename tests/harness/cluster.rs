@@ -14,7 +14,7 @@ use crate::{binary, free_ports};
 
 pub struct Options {
     pub nodes: u16,
-    /// The data folder; `None` means `--ephemeral`.
+    /// The data directory; `None` means `--ephemeral`.
     pub data: Option<PathBuf>,
     pub ready_within: Duration,
     /// Each `key=value`, for every node.

@@ -14,9 +14,9 @@ pub struct Forgetting {
 }
 
 impl Forgetting {
-    /// Compiles the library into `folder`.
-    pub fn build(folder: &Path) -> Self {
-        let library = folder.join("forget.so");
+    /// Compiles the library into `directory`.
+    pub fn build(directory: &Path) -> Self {
+        let library = directory.join("forget.so");
         let mut compiler = Command::new("cc");
         compiler.args(["-O1", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-pthread", "-o"]).arg(&library);
         let compiled = compiler.arg(repository().join("tests/harness/forget.c")).output().expect("cc is there");

@@ -35,7 +35,7 @@ pub struct Server {
     child: Option<Child>,
 }
 
-/// The nodes of one cluster, with their proxy and temporary folder.
+/// The nodes of one cluster, with their proxy and temporary directory.
 pub struct Servers {
     pub nodes: Vec<Server>,
     pub proxy: Proxy,

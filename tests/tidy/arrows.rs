@@ -165,8 +165,8 @@ pub fn profiled(tree: &Tree) -> Vec<String> {
     let profile =
         workspace.split("\n[").find(|section| section.starts_with("profile.dev.package]")).unwrap_or_default();
     let mut violations = Vec::new();
-    for folder in LAYERS.concat() {
-        let package = folder.replace("node", "flotilla").replace('/', "-");
+    for directory in LAYERS.concat() {
+        let package = directory.replace("node", "flotilla").replace('/', "-");
         if !profile.contains(&format!("\n{package} = ")) {
             violations.push(format!("Cargo.toml: profile.dev.package does not name {package}"));
         }

@@ -1,4 +1,5 @@
-//! The laws of the repository as tests: budgets, imports between crates, rooms and files, the names in the root folder.
+//! The laws of the repository as tests: budgets, imports between crates, rooms and files, the names in the root
+//! directory.
 //! Reads the tree only. A rule that is not checked here is not a rule.
 
 mod arrows;

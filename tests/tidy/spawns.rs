@@ -3,7 +3,7 @@
 
 use crate::tree::{Source, Tree};
 
-/// A folder, and what starts a task or a thread there without watching it.
+/// A directory, and what starts a task or a thread there without watching it.
 const SPAWNS: &[(&str, &[&str])] = &[
     ("node/", &["spawn("]),
     ("raft/src/", &["tokio::spawn(", "JoinSet::new("]),
@@ -34,8 +34,8 @@ const NOTICED: &[(&str, usize, &str)] = &[
 
 pub fn watched(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
-    for (folder, spawns) in SPAWNS {
-        for source in tree.below(folder) {
+    for (directory, spawns) in SPAWNS {
+        for source in tree.below(directory) {
             let is_server = !NOT_THE_SERVER.iter().any(|other| source.path.starts_with(other));
             if is_server && has_unwatched(source, spawns) {
                 let rules = "docs/internals/development.md";

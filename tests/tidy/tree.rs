@@ -112,9 +112,9 @@ impl Tree {
         section.lines().filter_map(|line| line.split(['.', '=', ' ']).next()).any(|name| names.contains(&name.into()))
     }
 
-    /// The sources below a folder, without its tests.
-    pub fn below(&self, folder: &str) -> Vec<&Source> {
-        self.select(folder, |source| source.path.starts_with(folder))
+    /// The sources below a directory, without its tests.
+    pub fn below(&self, directory: &str) -> Vec<&Source> {
+        self.select(directory, |source| source.path.starts_with(directory))
     }
 
     fn select(&self, place: &str, is_there: impl Fn(&Source) -> bool) -> Vec<&Source> {

@@ -12,7 +12,7 @@ pub(super) const NO_SUCH_GROUPS: &str = "the Streams group protocol is not suppo
 const CLEANER: &str =
     "use the node settings storage.compaction_memory and storage.compaction_bytes_per_second instead.";
 const CONNECTIONS: &str = "use the node setting limits.connections_max to limit connections.";
-const ONE_FOLDER: &str = "a node has only one data directory.";
+const ONE_DIRECTORY: &str = "a node has only one data directory.";
 const PLUGINS: &str = "Java plugins are not supported.";
 const SECURITY: &str = "configure TLS and SASL with `flotilla tls`, `flotilla user` and the node settings tls.*.";
 const THREADS: &str = "Flotilla has no equivalent thread pool or buffer.";
@@ -56,7 +56,7 @@ pub const BROKER_HINTS: &[Key] = &[
         "The Kafka authorizer plugin."),
     valued("background.threads", Int, "10", Range(1, MAX_I32), THREADS),
     hint("config.providers", List, Any, PLUGINS),
-    hint("cordoned.log.dirs", List, Any, ONE_FOLDER),
+    hint("cordoned.log.dirs", List, Any, ONE_DIRECTORY),
     valued("follower.fetch.last.tiered.offset.enable", Boolean, "false", Any, TIERED),
     valued("group.consumer.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), ASSIGNS_AT_ONCE),
     valued("group.consumer.max.heartbeat.interval.ms", Int, "15000", Range(1, MAX_I32), UNBOUNDED),

@@ -28,8 +28,8 @@ pub struct Feature {
 pub const GROUP_VERSION: Feature = Feature { name: "group.version", min: 0, max: 1, founded: 1 };
 /// The Kafka version reported to clients and tools: 25 is 4.0. No behaviour depends on it.
 pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min: 25, max: 25, founded: 25 };
-/// What the cluster stores. A level is the number of the data folders' format, and of all that is written first at that
-/// level: commands, rows, snapshots. Raised when all nodes know the new level; never lowered, since an older build
+/// What the cluster stores. A level is the number of the data directories' format, and of all that is written first at
+/// that level: commands, rows, snapshots. Raised when all nodes know the new level; never lowered, since an older build
 /// cannot read what was written since.
 pub const STORAGE_VERSION: Feature =
     Feature { name: "storage.version", min: 1, max: Level::NEWEST.number(), founded: 1 };

@@ -46,7 +46,7 @@ pub struct Settings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     pub id: NodeId,
-    /// Its data folder.
+    /// Its data directory.
     pub store: StoreId,
     /// The node's addresses, by listener name ("kafka", "peer", "admin", ...).
     pub listeners: BTreeMap<String, Endpoint>,
@@ -54,7 +54,8 @@ pub struct Node {
     pub rack: Option<String>,
     /// Version of the image in which it was first registered: Kafka's broker epoch.
     pub epoch: u64,
-    /// How many data folders it has had, this one included: the revision of its replica in the controller's own group.
+    /// How many data directories it has had, this one included: the revision of its replica in the controller's own
+    /// group.
     pub incarnation: u32,
 }
 

@@ -1,6 +1,6 @@
 //! RegisterNode, UpdateNode and the founding of the cluster.
-//! Invariant: node ids and data folders map one to one. An empty folder replaces a lost folder only while the node
-//! is dead and every partition keeps its majority. The lost folder can never register again under that id.
+//! Invariant: node ids and data directories map one to one. An empty directory replaces a lost directory only while the
+//! node is dead and every partition keeps its majority. The lost directory can never register again under that id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub struct Endpoint {
 pub struct Registration {
     /// Its number, from 1.
     pub id: NodeId,
-    /// Its data folder.
+    /// Its data directory.
     pub store: StoreId,
     /// By listener name.
     pub listeners: BTreeMap<String, Endpoint>,
@@ -77,7 +77,7 @@ pub(super) fn update_node(image: &mut Image, registration: Registration) -> (boo
     (changed, Outcome::Node(result.map(|(_, epoch)| epoch)))
 }
 
-/// Registers the empty data folder of a node that lost its old folder, and renews all of the node's replicas.
+/// Registers the empty data directory of a node that lost its old directory, and renews all of the node's replicas.
 pub(super) fn replace_store(image: &mut Image, registration: Registration, terms: &Terms) -> (bool, Outcome) {
     let result = try_replace(image, registration, terms);
     (result.is_ok(), Outcome::Node(result))

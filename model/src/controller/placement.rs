@@ -38,7 +38,7 @@ pub enum Placing {
     CreatePartitions(CreatePartitions),
     /// Kafka's AlterPartitionReassignments.
     AlterReplicas(AlterReplicas),
-    /// A node has lost its data folder and comes back with an empty one.
+    /// A node has lost its data directory and comes back with an empty one.
     ReplaceStore(Registration),
     /// Removes a node that is decommissioned and dead.
     RemoveNode(NodeId),

@@ -1,4 +1,4 @@
-//! Removed nodes. Their ids may be used again, but only with a new data folder.
+//! Removed nodes. Their ids may be used again, but only with a new data directory.
 //! Invariant: a reused id gets an incarnation that it never had. Recent removals are kept in full; of older removals
 //! only the highest incarnation is kept.
 
@@ -17,9 +17,9 @@ use crate::limits::RETIRED_NODES_KEPT;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retired {
     pub node: NodeId,
-    /// Its last data folder.
+    /// Its last data directory.
     pub store: StoreId,
-    /// How many data folders it had had.
+    /// How many data directories it had had.
     pub incarnation: u32,
 }
 
@@ -33,7 +33,7 @@ pub struct Retirements {
 }
 
 impl Retirements {
-    /// Whether this data folder was removed with its node.
+    /// Whether this data directory was removed with its node.
     pub fn has(&self, node: NodeId, store: StoreId) -> bool {
         self.known.iter().any(|retired| (retired.node, retired.store) == (node, store))
     }

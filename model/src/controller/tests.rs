@@ -98,7 +98,7 @@ fn a_creation_that_is_repeated_has_one_effect_also_after_a_deletion() {
 }
 
 #[test]
-fn another_data_folder_never_takes_a_registered_node_id() {
+fn another_data_directory_never_takes_a_registered_node_id() {
     let mut machine = cluster(2);
     let conflict =
         |reply: Reply| matches!(reply.outcome, Outcome::Node(Err(e)) if e.code == Code::DuplicateRegistration);

@@ -1,4 +1,4 @@
-//! Turns the metadata in a backup into that of a new cluster, on new data folders.
+//! Turns the metadata in a backup into that of a new cluster, on new data directories.
 //! Invariants: no address of the copied cluster remains; equal inputs give equal images, so each machine can restore
 //! alone.
 

@@ -54,7 +54,7 @@ impl controller::Command {
             | Self::UpdateFeatures(_) => V1,
             // An upgrade raises the level and so cannot wait for it. The leader checks the build of every node instead.
             Self::Upgrade(_) => V1,
-            // The founders' data folders are at the level already, so they reject the nodes of older builds.
+            // The founders' data directories are at the level already, so they reject the nodes of older builds.
             Self::Begin(_) => V1,
             Self::Secure(changes) => highest(changes.0.iter().map(SecurityChange::level)).max(V4),
             Self::SwitchStreams(_) => V4,

@@ -8,7 +8,7 @@
 //! 2. The destination, called the *sink*, reports how much of each Raft group it already holds, and receives the
 //!    missing frames from one replica (`increment`). New frames are joined to old ones only if the partition's digest
 //!    chain leads from the sink's digest to the replica's.
-//! 3. The sink stores the frames in a directory (`folder`) or in the archive (`archive::writer`).
+//! 3. The sink stores the frames in a directory (`directory`) or in the archive (`archive::writer`).
 //!
 //! A restore needs no running node. It replays the backup into Raft groups with new members (`restore`,
 //! `raft::backup`). Transactions that were open at the moment of the backup are aborted (`transactions`).
@@ -16,9 +16,9 @@
 mod attempts;
 mod choice;
 mod copy;
+mod directory;
 mod download;
 mod expired;
-mod folder;
 mod hash;
 mod increment;
 mod lookup;
@@ -34,16 +34,16 @@ mod transactions;
 pub use attempts::{CopyOptions, copy_cluster};
 pub use choice::ChosenReplica;
 pub use copy::retried;
+pub(crate) use directory::hex;
+pub use directory::{BackupDirectory, BackupFile, Error, LeftOut, Manifest, PartWriter};
 pub(crate) use download::Download;
 pub use expired::ExpiredRecords;
-pub(crate) use folder::hex;
-pub use folder::{BackupFile, BackupFolder, Error, LeftOut, Manifest, PartWriter};
 pub(crate) use hash::Sha256;
 pub use lookup::{LookupError, find_topic};
 pub use nodes::{Look, NodeError, NodeReply, Nodes, Obstacle, Obstacles, Session};
 pub use outcome::{Copied, CopiedGroup, CopyError, CopyEvent};
 pub use restore::{NewCluster, RestoreOptions};
-pub use sink::{FolderSink, Held, Piece, Sink};
+pub use sink::{DirectorySink, Held, Piece, Sink};
 pub use source::{BackupError, Backups, KEEP_INTERVAL};
 
 pub use node_base::rpc::backups::{Indexes, NodeCut, ReplicaCut};

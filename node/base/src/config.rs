@@ -40,7 +40,7 @@ pub struct Config {
     pub node_id: u32,
     /// Reject to start in, found or join a cluster of another id, when set.
     pub cluster_id: Option<String>,
-    /// The data folder; it belongs to one node id.
+    /// The data directory; it belongs to one node id.
     pub data: PathBuf,
     /// Where clients, peers and operators connect.
     pub listeners: Listeners,

@@ -1,5 +1,5 @@
 //! Golden bytes of what nodes say to each other (`tests/golden.rs`).
-//! The number of a folder is that of the peer format, or of the folder format.
+//! The number of a directory is that of the peer format, or of the directory format.
 mod backups;
 mod control;
 mod frames;

@@ -28,7 +28,7 @@ use tokio::sync::{SetOnce, watch};
 use crate::config;
 use formats::Formats;
 pub use meter::ByteMeter;
-pub use objects::{FolderStore, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
+pub use objects::{DirectoryStore, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 
 /// A node's access to the outside world.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ pub struct Platform {
     pub net: Arc<dyn Net>,
     /// Time of day and monotonic time.
     pub clock: Arc<dyn Clock>,
-    /// Opens the storage engine of a data folder.
+    /// Opens the storage engine of a data directory.
     pub engine: Arc<dyn EngineFactory>,
     /// The peer and storage formats. The simulation sets those of other builds.
     pub formats: Formats,
@@ -363,10 +363,10 @@ pub trait Clock: Send + Sync + 'static {
 
 /// Opens storage engines.
 pub trait EngineFactory: Send + Sync + 'static {
-    /// Opens (creates) the engine of the data folder `data`.
+    /// Opens (creates) the engine of the data directory `data`.
     ///
     /// # Errors
-    /// The folder is in use by another process, or cannot be read.
+    /// The directory is in use by another process, or cannot be read.
     fn open(&self, data: &Path, options: &config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error>;
 
     /// Opens the archive's place, anew for each point. Only the server's program knows S3.
@@ -375,7 +375,7 @@ pub trait EngineFactory: Send + Sync + 'static {
     /// The settings or the files that they name cannot be used.
     fn open_archive(&self, archive: &config::ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError> {
         match &archive.to {
-            Some(config::ArchivePlace::Folder(path)) => Ok(Arc::new(FolderStore::new(path.clone()))),
+            Some(config::ArchivePlace::Directory(path)) => Ok(Arc::new(DirectoryStore::new(path.clone()))),
             _ => Err(ObjectError::Failed(
                 "archive.to must be a directory: only `flotilla server` supports S3".to_owned(),
             )),
@@ -504,9 +504,9 @@ impl Clock for SystemClock {
     }
 }
 
-/// The store, within the data folder.
+/// The store, within the data directory.
 #[cfg(feature = "store")]
-const FOLDER: &str = "db";
+const DIRECTORY: &str = "db";
 /// How long a store may take to close.
 #[cfg(feature = "store")]
 const CLOSED_WITHIN: Duration = Duration::from_secs(10);
@@ -519,7 +519,7 @@ pub struct Rocks;
 impl Rocks {
     /// Waits, with a timeout, until a stopped node's store is closed. The process must not exit earlier.
     pub fn wait_closed(data: &Path) -> bool {
-        storage::engine::rocks::wait_closed(&data.join(FOLDER), CLOSED_WITHIN)
+        storage::engine::rocks::wait_closed(&data.join(DIRECTORY), CLOSED_WITHIN)
     }
 }
 
@@ -557,7 +557,7 @@ impl EngineFactory for TunedRocks {
         let (memtable_bytes, wal_bytes_max) =
             (share(options.memtable_bytes), share(defaults.wal_bytes_max as usize) as u64);
         let engine = RocksEngine::open(
-            &data.join(FOLDER),
+            &data.join(DIRECTORY),
             RocksOptions {
                 memtable_bytes,
                 wal_bytes_max,
@@ -572,7 +572,7 @@ impl EngineFactory for TunedRocks {
             },
         )?;
         // The store holds the keys of passwords and of the CA.
-        if let Err(error) = std::fs::set_permissions(data.join(FOLDER), std::fs::Permissions::from_mode(0o700)) {
+        if let Err(error) = std::fs::set_permissions(data.join(DIRECTORY), std::fs::Permissions::from_mode(0o700)) {
             tracing::warn!(%error, "cannot restrict the storage directory to its owner (mode 0700)");
         }
         Ok(engine)

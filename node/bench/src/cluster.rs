@@ -24,7 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub struct Target {
     /// Kafka addresses.
     pub bootstrap: String,
-    /// A folder on the disk to measure, if it is known.
+    /// A directory on the disk to measure, if it is known.
     pub disk: Option<PathBuf>,
     nodes: Vec<Node>,
     own: Option<(Fleet, tempfile::TempDir)>,
@@ -49,9 +49,9 @@ impl Target {
     }
 
     async fn start(site: &Site) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("flotilla-bench-").tempdir_in(&site.data);
-        let folder = folder.with_context(|| format!("cannot create a directory in {}", site.data.display()))?;
-        let mut fleet = Fleet::new(&dev_options(&site.set)?, folder.path())?;
+        let directory = tempfile::Builder::new().prefix("flotilla-bench-").tempdir_in(&site.data);
+        let directory = directory.with_context(|| format!("cannot create a directory in {}", site.data.display()))?;
+        let mut fleet = Fleet::new(&dev_options(&site.set)?, directory.path())?;
         if let Err(error) = fleet.ready().await {
             stop_fleet(fleet).await;
             return Err(error);
@@ -59,8 +59,8 @@ impl Target {
         let member = |member: node_tools::dev::Member| Node { admin: Some(member.admin), pid: Some(member.pid) };
         let nodes = fleet.members().into_iter().map(member).collect();
         let bootstrap = fleet.bootstrap();
-        let path = folder.path().to_owned();
-        Ok(Self { bootstrap, disk: Some(path), nodes, own: Some((fleet, folder)) })
+        let path = directory.path().to_owned();
+        Ok(Self { bootstrap, disk: Some(path), nodes, own: Some((fleet, directory)) })
     }
 
     async fn find(site: &Site, bootstrap: &str) -> anyhow::Result<Self> {
@@ -124,9 +124,9 @@ impl Target {
 
     /// Stops and removes a throw-away cluster.
     pub async fn close(self) {
-        if let Some((fleet, folder)) = self.own {
+        if let Some((fleet, directory)) = self.own {
             stop_fleet(fleet).await;
-            drop(folder);
+            drop(directory);
         }
     }
 }

@@ -65,22 +65,22 @@ pub fn run(options: &Disk) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Measures the cluster's disk, if its folder is known.
+/// Measures the cluster's disk, if its directory is known.
 pub async fn measure(target: &Target) -> anyhow::Result<Option<Speed>> {
-    let Some(folder) = &target.disk else { return Ok(None) };
+    let Some(directory) = &target.disk else { return Ok(None) };
     let mut speed = Speed::default();
-    for one in writers(folder, FILES, LARGE).await? {
+    for one in writers(directory, FILES, LARGE).await? {
         speed.disk_mb_per_s += one.disk_mb_per_s;
     }
-    if let Some(alone) = writers(folder, 1, SMALL).await?.first() {
+    if let Some(alone) = writers(directory, 1, SMALL).await?.first() {
         (speed.disk_sync_p50_ms, speed.disk_sync_p99_ms) = (alone.disk_sync_p50_ms, alone.disk_sync_p99_ms);
     }
     Ok(Some(speed))
 }
 
-async fn writers(folder: &Path, count: usize, block: usize) -> anyhow::Result<Vec<Speed>> {
+async fn writers(directory: &Path, count: usize, block: usize) -> anyhow::Result<Vec<Speed>> {
     let program = std::env::current_exe().context("cannot find the path of this program")?;
-    let scratch = tempfile::Builder::new().prefix("flotilla-disk-").tempdir_in(folder);
+    let scratch = tempfile::Builder::new().prefix("flotilla-disk-").tempdir_in(directory);
     let scratch = scratch.context("cannot write to the directory for the disk benchmark")?;
     let writers = (0..count).map(|number| {
         tokio::process::Command::new(&program)

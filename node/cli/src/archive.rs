@@ -70,7 +70,7 @@ pub enum Verb {
         place: Place,
         /// Directory to write the backup to. It must be new or empty, or contain an interrupted fetch to continue
         #[arg(value_name = "DIRECTORY")]
-        folder: PathBuf,
+        directory: PathBuf,
         #[command(flatten)]
         choice: point::Choice,
         /// Download only the data that `flotilla restore --topic NAME` needs
@@ -122,8 +122,8 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
     let status: ArchiveStatus = match verb {
         Verb::Ls { place, at, all, history } => return ls::run(&place, &history, at, all, format).await,
         Verb::Verify { place, choice } => return point::verify(&place, &choice, format).await,
-        Verb::Fetch { place, folder, choice, topic, vhost } => {
-            return point::fetch(&place, &choice, &folder, topic.as_deref(), vhost.as_deref(), format).await;
+        Verb::Fetch { place, directory, choice, topic, vhost } => {
+            return point::fetch(&place, &choice, &directory, topic.as_deref(), vhost.as_deref(), format).await;
         }
         Verb::Now { full } => return now(address, format, full).await,
         Verb::Status => known(http::get(address, ROUTE).await?)?.json()?,

@@ -12,7 +12,7 @@ use anyhow::anyhow;
 use clap::Args;
 use futures::FutureExt;
 use indicatif::ProgressBar;
-use node_archive::backup::{BackupFolder, CopyError, CopyEvent, CopyOptions, FolderSink, Manifest, copy_cluster};
+use node_archive::backup::{BackupDirectory, CopyError, CopyEvent, CopyOptions, DirectorySink, Manifest, copy_cluster};
 use parking_lot::Mutex;
 
 use node_tools::{Admin, Output, output, terminal};
@@ -26,7 +26,7 @@ const PARTIAL_HINT: &str = "use --partial to skip the unavailable partitions and
 pub struct Options {
     /// Directory to write the backup to. It must be new or empty
     #[arg(value_name = "DIRECTORY")]
-    folder: PathBuf,
+    directory: PathBuf,
     /// Skip unavailable data and list it. Exit with code 3 if the backup is incomplete
     #[arg(long)]
     partial: bool,
@@ -37,14 +37,14 @@ pub struct Options {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let folder = BackupFolder::create(&options.folder)?;
-    let manifest = take(&options, &folder).await?;
+    let directory = BackupDirectory::create(&options.directory)?;
+    let manifest = take(&options, &directory).await?;
     let is_whole = manifest.left_out.is_empty();
-    folder.seal(&manifest)?;
+    directory.seal(&manifest)?;
 
     output::print(options.output.output, &manifest, |manifest| {
         let mut lines = vec![
-            ("backup", options.folder.display().to_string()),
+            ("backup", options.directory.display().to_string()),
             ("of cluster", manifest.cluster_id.clone()),
             ("as it was at", manifest.time.clone()),
             ("partitions", (manifest.parts.len() - 1).to_string()),
@@ -62,10 +62,10 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(PARTIAL) })
 }
 
-/// Fills the folder.
-async fn take(options: &Options, folder: &BackupFolder) -> anyhow::Result<Manifest> {
+/// Fills the directory.
+async fn take(options: &Options, directory: &BackupDirectory) -> anyhow::Result<Manifest> {
     let nodes = AdminPorts(options.admin.admin.clone());
-    let mut sink = FolderSink::new(folder);
+    let mut sink = DirectorySink::new(directory);
     let bar = Mutex::new(None);
     let on_event = |event: CopyEvent| show(event, &mut bar.lock());
     let interrupted = tokio::signal::ctrl_c().map(drop).boxed();
@@ -73,7 +73,7 @@ async fn take(options: &Options, folder: &BackupFolder) -> anyhow::Result<Manife
     let copied = copy_cluster(&nodes, &mut sink, how).await;
     let was_copying = bar.lock().take().is_some();
 
-    let incomplete = format!("{} is incomplete; delete it and try again", options.folder.display());
+    let incomplete = format!("{} is incomplete; delete it and try again", options.directory.display());
     let copied = copied.map_err(|error| match error {
         CopyError::Survey(words) => anyhow!(words),
         CopyError::Obstructed { words, silent } => anyhow!("no backup was made: {words}\n{PARTIAL_HINT}{silent}"),

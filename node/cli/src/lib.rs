@@ -161,7 +161,7 @@ enum Command {
     #[command(hide = true)]
     Manual {
         #[arg(value_name = "DIRECTORY")]
-        folder: PathBuf,
+        directory: PathBuf,
     },
 }
 
@@ -297,8 +297,8 @@ fn run(command: Command, protocols: Protocols) -> anyhow::Result<ExitCode> {
         Command::Context(options) => on_runtime(context::run(&options)),
         Command::Check(options) => check::run(&options),
         Command::Completion { shell } => completion::script(definition(), shell),
-        Command::Manual { folder } => {
-            clap_mangen::generate_to(definition(), folder)?;
+        Command::Manual { directory } => {
+            clap_mangen::generate_to(definition(), directory)?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -1,4 +1,4 @@
-//! `flotilla restore`: verifies a backup, and writes the data folders of a new cluster from it, or one `topic`.
+//! `flotilla restore`: verifies a backup, and writes the data directories of a new cluster from it, or one `topic`.
 //! Invariants: no data is overwritten; a store gets its place only when it is complete.
 
 mod topic;
@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
 use indicatif::ProgressBar;
 use model::{GroupId, NodeId, limits};
-use node_archive::backup::{BackupFolder, ExpiredRecords, Manifest, NewCluster, RestoreOptions};
+use node_archive::backup::{BackupDirectory, ExpiredRecords, Manifest, NewCluster, RestoreOptions};
 use node_base::config::Storage;
 use node_base::platform::files::Files;
 use node_base::platform::{Clock, EngineFactory, Rocks, SystemClock};
@@ -115,22 +115,24 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     }
 
     if let Some(into) = options.into.filter(|_| !options.dry_run) {
-        let folders: Vec<PathBuf> = wanted.iter().map(|node| into.join(format!("node-{node}"))).collect();
-        for folder in &folders {
-            BackupFolder::check_empty(folder)?;
+        let directories: Vec<PathBuf> = wanted.iter().map(|node| into.join(format!("node-{node}"))).collect();
+        for directory in &directories {
+            BackupDirectory::check_empty(directory)?;
         }
         Files::raise();
         // The store makes files of its own, and all hold messages.
         rustix::process::umask(Mode::RWXG | Mode::RWXO);
         lines.push(("new cluster", format!("{cluster_id}, {}", output::counted(nodes as u64, "node"))));
         let bar = terminal::bytes_bar("restoring", wanted.iter().map(|node| cluster.bytes_of(*node)).sum())?;
-        for (node, folder) in wanted.into_iter().zip(&folders) {
-            write(&cluster, node, folder, &bar).await.with_context(|| format!("cannot write {}", folder.display()))?;
-            lines.push(("data folder", folder.display().to_string()));
+        for (node, directory) in wanted.into_iter().zip(&directories) {
+            write(&cluster, node, directory, &bar)
+                .await
+                .with_context(|| format!("cannot write {}", directory.display()))?;
+            lines.push(("data folder", directory.display().to_string()));
         }
-        BackupFolder(into).sync()?;
+        BackupDirectory(into).sync()?;
         report["cluster_id"] = json!(cluster_id);
-        report["folders"] = folders.iter().map(|folder| folder.display().to_string()).collect();
+        report["folders"] = directories.iter().map(|directory| directory.display().to_string()).collect();
     }
     output::print(options.output.output, &report, |_| output::pairs(&lines))?;
     for warning in warnings {
@@ -215,8 +217,8 @@ fn security_warnings(cluster: &NewCluster) -> Vec<&'static str> {
 }
 
 fn plan(options: &Options) -> anyhow::Result<NewCluster> {
-    let folder = BackupFolder(options.backup.clone());
-    let manifest = folder.manifest()?;
+    let directory = BackupDirectory(options.backup.clone());
+    let manifest = directory.manifest()?;
     let cluster_id = options.cluster_id.clone().unwrap_or_else(|| random_topic_id().to_string());
     ensure!(
         (1..=limits::NAME_BYTES_MAX).contains(&cluster_id.len()),
@@ -227,25 +229,25 @@ fn plan(options: &Options) -> anyhow::Result<NewCluster> {
         cluster_id != manifest.cluster_id,
         "{cluster_id} is the id of the cluster in the backup: choose a new --cluster-id"
     );
-    verify(&folder, &manifest, |_| true)?;
+    verify(&directory, &manifest, |_| true)?;
     let shape =
         RestoreOptions { cluster_id, nodes: options.nodes, keeps_expired: options.keep_expired, is_open: options.open };
-    Ok(NewCluster::plan(folder, manifest, shape)?)
+    Ok(NewCluster::plan(directory, manifest, shape)?)
 }
 
 /// Checks the files of the groups that are `wanted`.
-fn verify(folder: &BackupFolder, manifest: &Manifest, wanted: impl Fn(GroupId) -> bool) -> anyhow::Result<()> {
+fn verify(directory: &BackupDirectory, manifest: &Manifest, wanted: impl Fn(GroupId) -> bool) -> anyhow::Result<()> {
     let parts: Vec<_> = manifest.parts.iter().filter(|(group, _)| wanted(**group)).collect();
     let bar = terminal::bytes_bar("verifying", parts.iter().map(|(_, part)| part.bytes).sum())?;
-    Ok(folder.verify(&parts, &|bytes| bar.inc(bytes))?)
+    Ok(directory.verify(&parts, &|bytes| bar.inc(bytes))?)
 }
 
-async fn write(cluster: &NewCluster, node: NodeId, folder: &Path, bar: &ProgressBar) -> anyhow::Result<()> {
-    // A folder that exists may be the root of a volume, which no other folder can replace.
-    let exists = folder.exists();
-    let partial = if exists { folder.join("restore.partial") } else { folder.with_extension("partial") };
+async fn write(cluster: &NewCluster, node: NodeId, directory: &Path, bar: &ProgressBar) -> anyhow::Result<()> {
+    // A directory that exists may be the root of a volume, which no other directory can replace.
+    let exists = directory.exists();
+    let partial = if exists { directory.join("restore.partial") } else { directory.with_extension("partial") };
     ensure!(!partial.exists(), "{} is left from an interrupted restore: delete it", partial.display());
-    BackupFolder::create(&partial)?;
+    BackupDirectory::create(&partial)?;
 
     bar.set_message(format!("restoring node {node}"));
     let filled = cluster.fill(node, Rocks.open(&partial, &Storage::default())?, &|bytes| bar.inc(bytes)).await;
@@ -253,15 +255,15 @@ async fn write(cluster: &NewCluster, node: NodeId, folder: &Path, bar: &Progress
     filled?;
     ensure!(is_closed, "timed out waiting for the storage engine to close");
     if !exists {
-        return Ok(fs::rename(partial, folder)?);
+        return Ok(fs::rename(partial, directory)?);
     }
 
     for entry in fs::read_dir(&partial)? {
         let entry = entry?;
-        fs::rename(entry.path(), folder.join(entry.file_name()))?;
+        fs::rename(entry.path(), directory.join(entry.file_name()))?;
     }
     fs::remove_dir(partial)?;
-    // Only its owner can close the folder; the store inside is closed either way.
-    drop(fs::set_permissions(folder, Permissions::from_mode(0o700)));
-    Ok(BackupFolder(folder.to_owned()).sync()?)
+    // Only its owner can close the directory; the store inside is closed either way.
+    drop(fs::set_permissions(directory, Permissions::from_mode(0o700)));
+    Ok(BackupDirectory(directory.to_owned()).sync()?)
 }

@@ -23,7 +23,7 @@ use node_base::platform::{EngineFactory, ObjectError, ObjectStore, Platform, Sto
 use node_base::telemetry;
 use node_server::{Error, Node};
 use node_services::Protocols;
-use node_tools::{FOLDER_REFUSED, check, credentials, output};
+use node_tools::{DIRECTORY_REFUSED, check, credentials, output};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::gate::Gate;
@@ -173,7 +173,7 @@ pub fn run(options: Options, protocols: Protocols) -> anyhow::Result<ExitCode> {
         if !options.recheck {
             eprintln!("If this is a mistake, `flotilla server --recheck` asks the other nodes to lift the mark.");
         }
-        return Ok(ExitCode::from(FOLDER_REFUSED));
+        return Ok(ExitCode::from(DIRECTORY_REFUSED));
     }
     result?;
     anyhow::ensure!(is_closed, shutdown::ABANDONED);
@@ -246,7 +246,7 @@ async fn serve(
         () = stop.stopped(), if extras.recheck => return Ok(()),
     };
     watchdog.observe(node.storage_stats());
-    // The node holds the folder's lock, so the file is no other process's.
+    // The node holds the directory's lock, so the file is no other process's.
     if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.handles().access.node_token()) {
         tracing::warn!(%error, "cannot write admin.token, so commands cannot authenticate with this node's token");
     }

@@ -149,7 +149,7 @@ pub struct Access(Arc<Inner>);
 struct Inner {
     base: Arc<Base>,
     config: config::Security,
-    /// The switches that the data folder held at the start.
+    /// The switches that the data directory held at the start.
     recorded: Recorded,
     /// The number of the last change of security, for the connections that wait for one.
     changes: watch::Sender<u64>,
@@ -213,7 +213,7 @@ impl Access {
         &self.0.meters
     }
 
-    /// What the cluster requires. The image of a starting node is empty or old, and yields to its folder's record.
+    /// What the cluster requires. The image of a starting node is empty or old, and yields to its directory's record.
     pub fn switches(&self) -> Switches {
         let image = self.image.borrow();
         let is_old = image.security().changes < self.0.recorded.changes && !planted::is(Bug::StartingNodeAdmits);

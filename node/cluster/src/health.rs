@@ -89,7 +89,7 @@ impl Health {
         Readiness { ready: false, reason: reasons.join("; ") }
     }
 
-    /// Says for each node whose data folder contradicts this node's which of the two is an old copy.
+    /// Says for each node whose data directory contradicts this node's which of the two is an old copy.
     pub fn forks(&self) -> Vec<String> {
         self.base.peers.directory().forks()
     }

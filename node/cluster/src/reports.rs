@@ -164,7 +164,7 @@ pub struct PartitionReport {
 /// This node's one log directory.
 #[derive(Clone, Debug)]
 pub struct LogDir {
-    /// Path of the data folder.
+    /// Path of the data directory.
     pub path: String,
     /// Size of the volume in bytes, -1 if unknown.
     pub total_bytes: i64,

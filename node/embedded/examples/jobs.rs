@@ -2,7 +2,7 @@
 //!
 //!     cargo run -p flotilla-embedded --example jobs -- 7 8 nine
 //!
-//! With `AMQP_URL` it uses that cluster instead of a folder.
+//! With `AMQP_URL` it uses that cluster instead of a directory.
 
 use std::time::Duration;
 

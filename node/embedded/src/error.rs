@@ -9,10 +9,10 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Another process, or another `open` of this one, uses the folder.
+    /// Another process, or another `open` of this one, uses the directory.
     #[error("{0}")]
     Locked(String),
-    /// The folder is damaged, unusable, of a newer release, or of another node or cluster.
+    /// The directory is damaged, unusable, of a newer release, or of another node or cluster.
     #[error("{0}")]
     Folder(String),
     /// A URL, setting, name, option or message is wrong. The same call will fail again.

@@ -1,4 +1,4 @@
-//! The entry of the library: opens a folder or connects to a cluster, names queues, and closes.
+//! The entry of the library: opens a directory or connects to a cluster, names queues, and closes.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -14,7 +14,7 @@ use crate::limits::CLOSE_TIME;
 use crate::link::{Io, Login};
 use crate::url::Url;
 
-/// Queues in a folder of this process, or in a cluster; both behave alike. Cheap to clone.
+/// Queues in a directory of this process, or in a cluster; both behave alike. Cheap to clone.
 ///
 /// It needs a tokio runtime with time and I/O enabled. Dropping the last handle, those of queues and pools included,
 /// ends an embedded node as a crash would: nothing confirmed is lost, and finished jobs may run again.
@@ -22,13 +22,14 @@ use crate::url::Url;
 pub struct Flotilla(Arc<Client>);
 
 impl Flotilla {
-    /// Starts a node on `folder`, which is created if it is missing. The node has its own threads, and opens no port.
+    /// Starts a node on `directory`, which is created if it is missing. The node has its own threads, and opens no
+    /// port.
     ///
     /// # Errors
     /// `Locked`, `Folder` or `Failed`.
     #[cfg(feature = "lean")]
-    pub async fn open(folder: impl AsRef<std::path::Path>) -> Result<Self> {
-        Self::open_with(folder, "").await
+    pub async fn open(directory: impl AsRef<std::path::Path>) -> Result<Self> {
+        Self::open_with(directory, "").await
     }
 
     /// Like [`open`](Self::open), with the text of a server's configuration file (docs/reference/settings.md). Only the
@@ -37,8 +38,8 @@ impl Flotilla {
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let home = tempfile::tempdir()?;
-    /// # let folder = home.path();
-    /// let flotilla = flotilla::Flotilla::open_with(folder, r#"storage.disk_free_bytes_min = "64MiB""#).await?;
+    /// # let directory = home.path();
+    /// let flotilla = flotilla::Flotilla::open_with(directory, r#"storage.disk_free_bytes_min = "64MiB""#).await?;
     /// # flotilla.close().await?;
     /// # Ok(()) }
     /// ```
@@ -46,8 +47,8 @@ impl Flotilla {
     /// # Errors
     /// `Invalid` for a wrong setting, `Failed` for a port that is taken, and those of `open`.
     #[cfg(feature = "lean")]
-    pub async fn open_with(folder: impl AsRef<std::path::Path>, settings: &str) -> Result<Self> {
-        let (host, dialer) = crate::folder::open(folder.as_ref(), settings).await?;
+    pub async fn open_with(directory: impl AsRef<std::path::Path>, settings: &str) -> Result<Self> {
+        let (host, dialer) = crate::directory::open(directory.as_ref(), settings).await?;
         Ok(Self(Arc::new(Client { host: Some(host), ..Client::new(dialer) })))
     }
 
@@ -112,7 +113,7 @@ impl Flotilla {
     }
 
     /// Stops all pools and waits for them, then ends publishing and stops an embedded node. Handlers can publish until
-    /// their [`grace`](crate::Workers::grace) ends. Afterwards every clone gives `Closed`, and the folder is free.
+    /// their [`grace`](crate::Workers::grace) ends. Afterwards every clone gives `Closed`, and the directory is free.
     /// A handler must not await it, since the handler would wait for itself.
     ///
     /// # Errors

@@ -3,10 +3,10 @@
 //! ```
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let home = tempfile::tempdir()?;
-//! # let folder = home.path();
+//! # let directory = home.path();
 //! # let shutdown = tokio::time::sleep(std::time::Duration::from_millis(100));
 //! # async fn resize(_: &[u8]) -> flotilla::Outcome { Ok(()) }
-//! let flotilla = flotilla::Flotilla::open(folder).await?; // opens no port
+//! let flotilla = flotilla::Flotilla::open(directory).await?; // opens no port
 //! let jobs = flotilla.queue("jobs").await?;
 //! jobs.publish("resize 7").await?; // on disk when it returns
 //! jobs.workers(8).until(shutdown).run(|job| async move { resize(job.payload()).await }).await?;
@@ -24,11 +24,11 @@
 mod client;
 mod declaration;
 mod dialer;
+#[cfg(feature = "lean")]
+mod directory;
 #[cfg(feature = "temporary")]
 mod encrypted;
 mod error;
-#[cfg(feature = "lean")]
-mod folder;
 mod handle;
 #[cfg(any(feature = "lean", feature = "temporary"))]
 mod host;

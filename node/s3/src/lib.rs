@@ -14,12 +14,12 @@ mod transport;
 use std::sync::Arc;
 
 use node_base::config::{ArchiveConfig, ArchivePlace};
-use node_base::platform::{FolderStore, ObjectError, ObjectStore, TcpNet};
+use node_base::platform::{DirectoryStore, ObjectError, ObjectStore, TcpNet};
 
 use bucket::BucketStore;
 pub use issuers::HttpIssuerClient;
 
-/// Opens the folder or the bucket of `config`. Reads the credentials, and sends nothing yet.
+/// Opens the directory or the bucket of `config`. Reads the credentials, and sends nothing yet.
 ///
 /// # Errors
 /// A setting is missing or cannot work.
@@ -29,7 +29,7 @@ pub fn open(config: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError>
     }
     match &config.to {
         None => Err(ObjectError::Failed("no archive location is configured: set archive.to".to_owned())),
-        Some(ArchivePlace::Folder(path)) => Ok(Arc::new(FolderStore::new(path))),
+        Some(ArchivePlace::Directory(path)) => Ok(Arc::new(DirectoryStore::new(path))),
         Some(ArchivePlace::Bucket { bucket, prefix }) => {
             let login = credentials::login(config, |name| std::env::var(name).ok())?;
             Ok(Arc::new(BucketStore::new(bucket, prefix, config, login, Arc::new(TcpNet))?))

@@ -48,7 +48,7 @@ const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Why a node does not start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The data folder cannot be used; the text says what to do.
+    /// The data directory cannot be used; the text says what to do.
     #[error(transparent)]
     Storage(#[from] storage::Error),
     /// A listener cannot be bound.
@@ -126,7 +126,7 @@ impl Node {
     /// ([`Extras::recheck`]) runs before this returns.
     ///
     /// # Errors
-    /// The data folder, a listener or a certificate cannot be used.
+    /// The data directory, a listener or a certificate cannot be used.
     pub fn start(
         config: Config,
         mut extras: Extras,

@@ -20,7 +20,7 @@ fn log(disk: &SimDisk, group: GroupId) -> Vec<Option<(u64, bytes::Bytes)>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forked_majority_is_named_on_both_sides_and_the_newer_folder_keeps_its_logs() {
+async fn a_forked_majority_is_named_on_both_sides_and_the_newer_directory_keeps_its_logs() {
     let world = World::new(3, 3);
     let nodes = world.found().await;
     let partition = topic(&handles(&nodes), "t", 1, 3).await[0];

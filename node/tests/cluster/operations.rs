@@ -271,7 +271,7 @@ async fn another_order_makes_another_leader_and_what_has_ended_stays_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_folder_comes_back() {
+async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_directory_comes_back() {
     let mut world = World::new(4, 3);
     let mut nodes = cluster(&world, 4).await;
     let brokers: Vec<&NodeHandles> = nodes.iter().map(Node::handles).collect();

@@ -121,9 +121,9 @@ async fn every_node_describes_the_same_controller_quorum() {
         assert_eq!(Some(partition.leader_id), nodes[0].handles().controller().map(|id| id.0 as i32), "v{version}");
         assert!(partition.error_code == 0 && partition.high_watermark > 1 && partition.leader_epoch > 0);
         assert_eq!(told.topics[0].partitions[1].error_code, ErrorCode::UnknownTopicOrPartition.code());
-        let folders: std::collections::BTreeSet<_> =
+        let directories: std::collections::BTreeSet<_> =
             partition.current_voters.iter().map(|voter| voter.replica_directory_id).collect();
-        assert_eq!((folders.len(), told.nodes.len()), if version < 2 { (1, 0) } else { (3, 3) });
+        assert_eq!((directories.len(), told.nodes.len()), if version < 2 { (1, 0) } else { (3, 3) });
         let other = node.client().await.call(version, &asked("t")).await;
         assert_eq!(other.topics[0].partitions[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
     }

@@ -29,7 +29,7 @@ pub struct Node {
     pub disk: SimDisk,
 }
 
-/// The simulated disk as every folder's engine.
+/// The simulated disk as every directory's engine.
 struct OneDisk(SimDisk);
 
 impl EngineFactory for OneDisk {

@@ -272,11 +272,11 @@ fn ls(format: Format, contexts: &Contexts) -> anyhow::Result<()> {
     })
 }
 
-/// `FLOTILLA_CONTEXTS`, else a file in the user's XDG configuration folder, if there is one.
+/// `FLOTILLA_CONTEXTS`, else a file in the user's XDG configuration directory, if there is one.
 fn path() -> Option<PathBuf> {
-    let folder = |name| std::env::var_os(name).filter(|folder| !folder.is_empty()).map(PathBuf::from);
-    let configs = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
-    folder("FLOTILLA_CONTEXTS").or_else(|| Some(configs?.join("flotilla").join("contexts.toml")))
+    let directory = |name| std::env::var_os(name).filter(|directory| !directory.is_empty()).map(PathBuf::from);
+    let configs = directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")));
+    directory("FLOTILLA_CONTEXTS").or_else(|| Some(configs?.join("flotilla").join("contexts.toml")))
 }
 
 fn load<T: Default + DeserializeOwned>(path: &Option<PathBuf>) -> anyhow::Result<T> {
@@ -291,10 +291,10 @@ fn save(value: &impl Serialize, path: &Option<PathBuf>) -> anyhow::Result<()> {
     let path = path
         .as_deref()
         .context("cannot find the home directory: set FLOTILLA_CONTEXTS to the path of the contexts file")?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-    let mut beside = NamedTempFile::new_in(folder).with_context(|| folder.display().to_string())?;
-    beside.write_all(toml::to_string(value)?.as_bytes()).with_context(|| folder.display().to_string())?;
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+    let mut beside = NamedTempFile::new_in(directory).with_context(|| directory.display().to_string())?;
+    beside.write_all(toml::to_string(value)?.as_bytes()).with_context(|| directory.display().to_string())?;
     beside.persist(path).map(drop).with_context(|| path.display().to_string())
 }
 

@@ -82,7 +82,7 @@ impl Login {
         Self { user: Some(user.to_owned()), password_file: Some(password_file), ca: Some(ca), ..Self::default() }
     }
 
-    /// Takes the password from the environment, and makes the paths hold in any folder.
+    /// Takes the password from the environment, and makes the paths hold in any directory.
     pub fn completed(mut self) -> anyhow::Result<Self> {
         self.password = std::env::var(PASSWORD).ok().filter(|_| self.password_file.is_none());
         for path in [&mut self.password_file, &mut self.ca, &mut self.cert, &mut self.token_file].into_iter().flatten()
@@ -239,7 +239,7 @@ pub fn authorization(address: &str) -> Option<String> {
             Some(format!("Basic {}", STANDARD.encode(format!("{name}:{}", password.text()))))
         }
         _ if command.asks_all_nodes => None,
-        _ => Token::of_usual_folders().find(|token| token.is_of(address)).as_ref().map(bearer),
+        _ => Token::of_usual_directories().find(|token| token.is_of(address)).as_ref().map(bearer),
     }
 }
 
@@ -259,11 +259,11 @@ impl Token {
         Ok(Self { address, secret: secret.to_owned() })
     }
 
-    /// The package's folder, a server's default, and those of `flotilla dev`.
-    fn of_usual_folders() -> impl Iterator<Item = Self> {
+    /// The package's directory, a server's default, and those of `flotilla dev`.
+    fn of_usual_directories() -> impl Iterator<Item = Self> {
         let of_dev = fs::read_dir("flotilla-dev").into_iter().flatten().flatten().map(|node| node.path());
-        let folders = ["/var/lib/flotilla", "flotilla-data"].map(PathBuf::from).into_iter().chain(of_dev);
-        folders.filter_map(|folder| Self::read(&folder.join(TOKEN_FILE)).ok())
+        let directories = ["/var/lib/flotilla", "flotilla-data"].map(PathBuf::from).into_iter().chain(of_dev);
+        directories.filter_map(|directory| Self::read(&directory.join(TOKEN_FILE)).ok())
     }
 
     /// A JWT has three parts, and begins with a JSON object in base64. Other tokens are valid only at the admin port.
@@ -276,7 +276,7 @@ impl Token {
     }
 }
 
-/// Leaves a node's token in its data folder, for the commands of the node's owner.
+/// Leaves a node's token in its data directory, for the commands of the node's owner.
 pub fn write_token(data: &Path, mut admin: SocketAddr, token: &Secret) -> std::io::Result<()> {
     const OWNER_ONLY: u32 = 0o600;
     if admin.ip().is_unspecified() {

@@ -1,4 +1,5 @@
-//! `flotilla dev`: a cluster of real processes on this machine, in one command. Owns the data folder and the children.
+//! `flotilla dev`: a cluster of real processes on this machine, in one command. Owns the data directory and the
+//! children.
 //! With a terminal a live view, otherwise (or with --plain) one JSON event a line, which scripts depend on.
 //! Invariant: no child outlives this process: each watches a pipe that ends with it.
 
@@ -142,7 +143,7 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// As many nodes as the user asks for, else as an earlier run or a restore has left in the data folder.
+/// As many nodes as the user asks for, else as an earlier run or a restore has left in the data directory.
 fn nodes_to_start(options: &Options) -> anyhow::Result<Option<u16>> {
     let data = options.data.display();
     let mut found = None;
@@ -152,7 +153,7 @@ fn nodes_to_start(options: &Options) -> anyhow::Result<Option<u16>> {
         let is_unfinished = rest.ends_with(".partial") || entry.path().join("restore.partial").exists();
         ensure!(!is_unfinished, "{data}/{name} is left from an interrupted restore: delete {data} and restore again");
 
-        // A node whose folder was deleted still has its log.
+        // A node whose directory was deleted still has its log.
         found = found.max(rest.trim_end_matches(".log").parse::<u16>().ok().filter(|id| *id > 0));
     }
 
@@ -174,7 +175,7 @@ pub async fn stop(mut fleet: Fleet) {
     while fleet.next().await.is_some() {}
 }
 
-/// The data folder; a temporary one is removed when dropped.
+/// The data directory; a temporary one is removed when dropped.
 pub enum Home {
     /// Named by the user.
     Kept(PathBuf),
@@ -187,8 +188,8 @@ impl Home {
         const CLOSED_TO_OTHERS: u32 = 0o700;
         if options.ephemeral {
             let permissions = Permissions::from_mode(CLOSED_TO_OTHERS);
-            let folder = tempfile::Builder::new().prefix("flotilla-dev-").permissions(permissions).tempdir();
-            return Ok(Self::Temporary(folder.context("cannot create a temporary directory")?));
+            let directory = tempfile::Builder::new().prefix("flotilla-dev-").permissions(permissions).tempdir();
+            return Ok(Self::Temporary(directory.context("cannot create a temporary directory")?));
         }
         let made = DirBuilder::new().recursive(true).mode(CLOSED_TO_OTHERS).create(&options.data);
         made.with_context(|| format!("cannot create {}", options.data.display()))?;
@@ -198,7 +199,7 @@ impl Home {
     pub fn path(&self) -> &Path {
         match self {
             Self::Kept(path) => path,
-            Self::Temporary(folder) => folder.path(),
+            Self::Temporary(directory) => directory.path(),
         }
     }
 

@@ -27,7 +27,7 @@ pub use http::{Response, delete, get, post, segment};
 pub use output::Output;
 
 /// The exit code when no restart can help (EX_CONFIG of sysexits.h); the systemd unit names it.
-pub const FOLDER_REFUSED: u8 = 78;
+pub const DIRECTORY_REFUSED: u8 = 78;
 
 /// How to reach a node's HTTP listener.
 #[derive(Clone, Debug, Args)]

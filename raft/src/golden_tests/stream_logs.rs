@@ -1,6 +1,6 @@
 //! Golden logs of partitions, the controller and the coordinator: entries, and the replies and state that a release
 //! made of them. A partition's digest covers only its entries, so only these logs show that its apply has changed.
-//! Invariant: a released log never changes. A new command gets a new log, in the folder of its level.
+//! Invariant: a released log never changes. A new command gets a new log, in the directory of its level.
 
 mod appends;
 mod controller;

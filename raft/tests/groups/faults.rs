@@ -126,7 +126,7 @@ async fn storm(seed: u64) {
     }
 }
 
-/// One replica has other bytes under the same log id (a bug, a bad disk, a folder restored from elsewhere).
+/// One replica has other bytes under the same log id (a bug, a bad disk, a directory restored from elsewhere).
 #[tokio::test(start_paused = true)]
 async fn a_replica_with_other_bytes_stops_for_good_instead_of_serving_them() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;

@@ -51,7 +51,7 @@ pub struct ReplicasAsWanted {
     revisions: BTreeMap<GroupId, u32>,
     /// The newest term in which each group had a leader. A paused leader of an older term is ignored.
     terms: BTreeMap<GroupId, u64>,
-    /// The data folder of each replica of the controller. Another folder lacks its votes, and needs another id.
+    /// The data directory of each replica of the controller. Another directory lacks its votes, and needs another id.
     stores: BTreeMap<ReplicaId, StoreId>,
 }
 

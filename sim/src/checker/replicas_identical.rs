@@ -1,5 +1,5 @@
 //! S6: at the end of a run, every replica durably holds every committed entry, byte for byte. From Raft's State Machine
-//! Safety; restoring from a data folder relies on it. Reads disks and trusts no node.
+//! Safety; restoring from a data directory relies on it. Reads disks and trusts no node.
 
 use model::GroupId;
 

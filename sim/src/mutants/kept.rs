@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::schedule::Schedule;
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/seeds/planted");
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/seeds/planted");
 
 /// A run that is meant to fail with its bug, and to pass without.
 pub struct KeptRun {
@@ -32,8 +32,8 @@ impl KeptRun {
     }
 
     pub fn write(&self) -> anyhow::Result<()> {
-        fs::create_dir_all(FOLDER)?;
-        self.schedule.write(&Path::new(FOLDER).join(self.file_name()))
+        fs::create_dir_all(DIRECTORY)?;
+        self.schedule.write(&Path::new(DIRECTORY).join(self.file_name()))
     }
 
     pub fn file_name(&self) -> String {
@@ -47,10 +47,10 @@ impl KeptRun {
 
 /// The seed and the file of `bug`.
 fn locate(bug: Bug) -> anyhow::Result<Option<(u64, PathBuf)>> {
-    if !fs::exists(FOLDER)? {
+    if !fs::exists(DIRECTORY)? {
         return Ok(None);
     }
-    for entry in fs::read_dir(FOLDER)? {
+    for entry in fs::read_dir(DIRECTORY)? {
         let path = entry?.path();
         if let Some(seed) = seed_in(&path, bug) {
             return Ok(Some((seed, path)));

@@ -1,7 +1,7 @@
 //! The RocksDB engine; its tuning is in `options`. Never used in the simulation.
 //! Owns the crate's only threads: the committer, a pool for blocking reads, a thread for housekeeping, the
 //! reclaimer and the write watchdog.
-//! Invariants: one process has the folder open (`synced` is its lock); iterators live for one call, since they pin
+//! Invariants: one process has the directory open (`synced` is its lock); iterators live for one call, since they pin
 //! files.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -55,7 +55,7 @@ const LARGE_STORE_BYTES: u64 = 500 << 30;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A store in a folder.
+/// A store in a directory.
 pub struct RocksEngine {
     db: Arc<DB>,
     path: PathBuf,
@@ -64,7 +64,7 @@ pub struct RocksEngine {
     values: Arc<ValueLog>,
     threads: Threads,
     watchdog: watchdog::Watchdog,
-    /// Declared after `db` and `watchdog`, so that the folder's lock is released only after RocksDB has closed.
+    /// Declared after `db` and `watchdog`, so that the directory's lock is released only after RocksDB has closed.
     synced: synced::Synced,
     housekeeping: Sender<Job>,
     /// `None` only while dropping, so that the threads end.
@@ -82,7 +82,7 @@ impl RocksEngine {
     /// `Locked` when another process has the store open; `Corrupt`, also when confirmed writes are missing; `Io`,
     /// `Full`.
     pub fn open(path: &Path, options: RocksOptions) -> Result<Arc<Self>, Error> {
-        device::make_folder(path).map_err(|error| Error::Io(format!("{}: {error}", path.display())))?;
+        device::make_directory(path).map_err(|error| Error::Io(format!("{}: {error}", path.display())))?;
         let synced = synced::Synced::open(path)?;
         spare::release_if_needed(path, options.scarce_bytes);
         let direct_io = options.direct_io && device::takes_direct_io(path);
@@ -276,7 +276,7 @@ fn is_stuck(db: &DB) -> bool {
 }
 
 /// Waits up to `limit` for the store in `path` to close, and returns whether it did. The committer's thread closes the
-/// store some time after the last `Writer` is dropped. Exiting or removing the folder earlier disrupts RocksDB's
+/// store some time after the last `Writer` is dropped. Exiting or removing the directory earlier disrupts RocksDB's
 /// threads, and the C++ library aborts the process.
 #[allow(clippy::disallowed_methods, reason = "waits for threads in real time")]
 pub fn wait_closed(path: &Path, limit: Duration) -> bool {

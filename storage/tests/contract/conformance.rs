@@ -278,15 +278,15 @@ mod rocks {
     }
 
     #[test]
-    fn a_folder_is_open_once() {
+    fn a_directory_is_open_once() {
         let disk = RocksDisk::new();
         let _engine = disk.engine();
-        let again = RocksEngine::open(disk.folder.path(), RocksDisk::options());
+        let again = RocksEngine::open(disk.directory.path(), RocksDisk::options());
         assert!(matches!(again, Err(Error::Locked(_))), "{:?}", again.err());
     }
 
     #[test]
-    fn a_folder_that_cannot_be_made_is_an_error() {
+    fn a_directory_that_cannot_be_made_is_an_error() {
         let opened = RocksEngine::open(std::path::Path::new("/proc/no/such"), RocksDisk::options());
         assert!(matches!(opened, Err(Error::Io(_))));
     }

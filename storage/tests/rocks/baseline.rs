@@ -1,5 +1,5 @@
-//! Checks that the stored folders of released builds (tests/fixtures) hold every kind of row and entry, since the tests
-//! on those folders cover only what they hold. Reads kinds by their numbers, never through the current types.
+//! Checks that the stored directories of released builds (tests/fixtures) hold every kind of row and entry, since the
+//! tests on those directories cover only what they hold. Reads kinds by their numbers, never through the current types.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +11,7 @@ use storage::{Engine, RowKind, ScanLimit, Table};
 
 use crate::support::rocks::open;
 
-/// Each release, with the storage level of its stopped and killed folders.
+/// Each release, with the storage level of its stopped and killed directories.
 const RELEASES: [(&str, u8); 6] =
     [("8b48b01", 1), ("76c1351", 3), ("dcd32d8", 3), ("95145a06", 4), ("428b092b", 5), ("dc570727", 6)];
 const ALL: ScanLimit = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
@@ -77,7 +77,7 @@ const IN_ENTRIES_OF_LEVEL_6: [&str; 12] = [
     r#""AddOverlapping":"#,
 ];
 
-/// What the folders of one release hold.
+/// What the directories of one release hold.
 #[derive(Default)]
 struct Found {
     rows: BTreeSet<u8>,
@@ -96,7 +96,7 @@ struct Found {
 }
 
 impl Found {
-    /// Reads the first `nodes` folders of the archive `set`.
+    /// Reads the first `nodes` directories of the archive `set`.
     fn of(set: &str, nodes: u32) -> Self {
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../tests/fixtures/{set}.tar.xz"));
         let copy = tempfile::tempdir().expect("a temporary folder");
@@ -108,11 +108,11 @@ impl Found {
         found
     }
 
-    fn look(&mut self, folder: &Path) {
-        self.values_apart |= std::fs::read_dir(folder)
+    fn look(&mut self, directory: &Path) {
+        self.values_apart |= std::fs::read_dir(directory)
             .expect("a folder")
             .any(|file| file.expect("a file").file_name().to_string_lossy().ends_with(".values"));
-        let engine = open(folder);
+        let engine = open(directory);
         let scan = |table| engine.scan(table, &[], &[0xff; 32], ALL, false).expect("the table can be read");
         for (key, value) in scan(Table::Meta) {
             self.add_row(&key, &value);
@@ -172,7 +172,7 @@ fn lacks(found: &BTreeSet<u8>, expected: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn every_kind_of_row_and_entry_is_in_the_stored_folders() {
+fn every_kind_of_row_and_entry_is_in_the_stored_directories() {
     let sets =
         RELEASES.map(|(release, level)| ["stopped", "killed"].map(|ending| (format!("{release}/{ending}"), level)));
     for (set, level) in sets.into_iter().flatten() {

@@ -10,11 +10,11 @@ use storage::{Error, Options, Reader, Writer};
 use crate::support::rocks::{CLOSED_WITHIN, RocksDisk, open, try_open};
 use crate::support::{self, GROUP, append, entries};
 
-fn start(folder: &Path) -> Result<(Writer, Reader), Error> {
-    storage::open(try_open(folder)?, Options { tail_bytes: 0, ..Options::default() })
+fn start(directory: &Path) -> Result<(Writer, Reader), Error> {
+    storage::open(try_open(directory)?, Options { tail_bytes: 0, ..Options::default() })
 }
 
-/// A closed folder with 60 entries of 10 kB: in the value log if `end` is its file suffix, else in blob files.
+/// A closed directory with 60 entries of 10 kB: in the value log if `end` is its file suffix, else in blob files.
 async fn written(end: &str) -> RocksDisk {
     let disk = RocksDisk::new();
     let engine = disk.engine();
@@ -25,21 +25,21 @@ async fn written(end: &str) -> RocksDisk {
     }
     engine.flush().expect("flush");
     drop((writer, reader, engine));
-    // Reopening waits until the first engine has released the folder.
+    // Reopening waits until the first engine has released the directory.
     drop(disk.engine());
     disk
 }
 
-fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
-    let all = std::fs::read_dir(folder).expect("folder").map(|file| file.expect("file").path());
+fn files(directory: &Path, end: &str) -> Vec<PathBuf> {
+    let all = std::fs::read_dir(directory).expect("folder").map(|file| file.expect("file").path());
     let mut found: Vec<PathBuf> = all.filter(|path| path.extension().is_some_and(|found| found == end)).collect();
     found.sort();
     found
 }
 
 /// Reads a damaged store. Every entry that is read without an error must equal what was written.
-async fn outcome(folder: &Path) -> Result<usize, Error> {
-    let (_writer, reader) = start(folder)?;
+async fn outcome(directory: &Path) -> Result<usize, Error> {
+    let (_writer, reader) = start(directory)?;
     let mut sound = 0;
     for index in 1..=60 {
         for found in reader.entries(GROUP, index, index + 1, usize::MAX).await? {
@@ -54,7 +54,7 @@ async fn outcome(folder: &Path) -> Result<usize, Error> {
 async fn flipped_bits_in_files_are_errors() {
     for end in ["blob", "sst", "values"] {
         let disk = written(end).await;
-        let files = files(disk.folder.path(), end);
+        let files = files(disk.directory.path(), end);
         assert!(!files.is_empty(), "no {end} files");
         for path in files {
             let sound = std::fs::read(&path).expect("read");
@@ -62,14 +62,14 @@ async fn flipped_bits_in_files_are_errors() {
             let middle = damaged.len() / 2;
             damaged[middle] ^= 0x10;
             std::fs::write(&path, &damaged).expect("write");
-            let result = outcome(disk.folder.path()).await;
+            let result = outcome(disk.directory.path()).await;
             // These reads miss a flipped bit in padding or in a table of rows. All entries must then be readable.
             assert!(matches!(result, Err(Error::Corrupt(_)) | Ok(60)), "{}: {result:?}", path.display());
             assert!(end == "sst" || result.is_err(), "{}: a flip in a value went unseen", path.display());
             std::fs::write(&path, &sound).expect("restore");
-            drop(open(disk.folder.path()));
+            drop(open(disk.directory.path()));
         }
-        assert_eq!(outcome(disk.folder.path()).await.expect("restored"), 60);
+        assert_eq!(outcome(disk.directory.path()).await.expect("restored"), 60);
     }
 }
 
@@ -77,7 +77,7 @@ async fn flipped_bits_in_files_are_errors() {
 async fn cut_and_missing_files_are_errors() {
     for (end, cut) in [("blob", true), ("blob", false), ("values", true), ("values", false)] {
         let disk = written(end).await;
-        let path = files(disk.folder.path(), end).pop().expect("a file of values");
+        let path = files(disk.directory.path(), end).pop().expect("a file of values");
         match cut {
             true => {
                 let file = std::fs::OpenOptions::new().write(true).open(&path).expect("open");
@@ -85,7 +85,7 @@ async fn cut_and_missing_files_are_errors() {
             }
             false => std::fs::remove_file(&path).expect("remove"),
         }
-        let result = outcome(disk.folder.path()).await;
+        let result = outcome(disk.directory.path()).await;
         assert!(matches!(result, Err(Error::Corrupt(_) | Error::Io(_))), "{result:?}");
     }
 }
@@ -93,8 +93,8 @@ async fn cut_and_missing_files_are_errors() {
 #[tokio::test]
 async fn a_file_that_is_cut_under_a_running_store_is_corrupt_and_no_shorter_log() {
     let disk = written("values").await;
-    let path = files(disk.folder.path(), "values").pop().expect("a file of values");
-    let (_writer, reader) = start(disk.folder.path()).expect("open");
+    let path = files(disk.directory.path(), "values").pop().expect("a file of values");
+    let (_writer, reader) = start(disk.directory.path()).expect("open");
     let file = std::fs::OpenOptions::new().write(true).open(&path).expect("open");
     file.set_len(25_000).expect("cut");
 
@@ -106,10 +106,10 @@ async fn a_file_that_is_cut_under_a_running_store_is_corrupt_and_no_shorter_log(
 #[tokio::test]
 async fn a_directory_that_cannot_be_read_closes_the_store_and_damages_no_replica() {
     let disk = written("values").await;
-    let (writer, reader) = start(disk.folder.path()).expect("open");
-    let values = files(disk.folder.path(), "values").pop().expect("a file of values");
+    let (writer, reader) = start(disk.directory.path()).expect("open");
+    let values = files(disk.directory.path(), "values").pop().expect("a file of values");
     std::fs::write(values, "").expect("cut");
-    std::fs::remove_file(disk.folder.path().join("CURRENT")).expect("remove");
+    std::fs::remove_file(disk.directory.path().join("CURRENT")).expect("remove");
 
     let read = reader.entries(GROUP, 1, 61, usize::MAX).await.map(|entries| entries.len());
     assert!(matches!(read, Err(Error::Closed(_))), "{read:?}");
@@ -120,14 +120,14 @@ async fn a_directory_that_cannot_be_read_closes_the_store_and_damages_no_replica
 #[tokio::test]
 async fn a_flipped_bit_in_the_middle_of_the_write_ahead_log_is_an_error() {
     let disk = RocksDisk::new();
-    let (writer, reader) = start(disk.folder.path()).expect("open");
+    let (writer, reader) = start(disk.directory.path()).expect("open");
     for index in 1..=40 {
         append(&writer, GROUP, entries(index..=index, 1, 10_000)).await.expect("append");
     }
-    let wal = files(disk.folder.path(), "log").pop().expect("a write-ahead log");
-    // The folder as it is now, as if the process had died here.
+    let wal = files(disk.directory.path(), "log").pop().expect("a write-ahead log");
+    // The directory as it is now, as if the process had died here.
     let image = tempfile::tempdir().expect("folder");
-    for file in std::fs::read_dir(disk.folder.path()).expect("folder").map(|file| file.expect("file")) {
+    for file in std::fs::read_dir(disk.directory.path()).expect("folder").map(|file| file.expect("file")) {
         std::fs::copy(file.path(), image.path().join(file.file_name())).expect("copy");
     }
     drop((writer, reader));
@@ -143,20 +143,20 @@ async fn a_flipped_bit_in_the_middle_of_the_write_ahead_log_is_an_error() {
 
 /// A device of 24 MiB.
 struct SmallDevice {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl SmallDevice {
     fn new() -> Self {
-        let folder = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("folder");
         let mut mount = Command::new("mount");
-        let mounted = mount.args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"]).arg(folder.path()).status();
+        let mounted = mount.args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"]).arg(directory.path()).status();
         assert!(mounted.expect("mount runs").success(), "a small device needs the right to mount");
-        Self { folder }
+        Self { directory }
     }
 
     fn store(&self) -> PathBuf {
-        self.folder.path().join("store")
+        self.directory.path().join("store")
     }
 }
 
@@ -165,7 +165,7 @@ impl Drop for SmallDevice {
         let is_closed = wait_closed(&self.store(), CLOSED_WITHIN);
         assert!(is_closed || std::thread::panicking(), "the test left its store open");
         // Lazily: a test that failed may have left it open.
-        let unmounted = Command::new("umount").arg("--lazy").arg(self.folder.path()).status();
+        let unmounted = Command::new("umount").arg("--lazy").arg(self.directory.path()).status();
         assert!(unmounted.is_ok_and(|status| status.success()), "the small device stays mounted");
     }
 }
@@ -174,7 +174,7 @@ impl Drop for SmallDevice {
 #[ignore = "test-all: needs root"]
 async fn a_full_device_closes_the_committer_and_loses_nothing() {
     let device = SmallDevice::new();
-    let ballast = device.folder.path().join("ballast");
+    let ballast = device.directory.path().join("ballast");
     std::fs::write(&ballast, vec![1; 4 << 20]).expect("ballast");
     let store = device.store();
     let (writer, reader) = start(&store).expect("open");
@@ -211,7 +211,7 @@ async fn a_store_opens_on_a_device_without_a_free_byte() {
     append(&writer, GROUP, entries(1..=10, 1, 1_000)).await.expect("append");
     drop((writer, reader));
     assert!(wait_closed(&store, CLOSED_WITHIN));
-    std::fs::write(device.folder.path().join("ballast"), vec![1; 24 << 20]).expect_err("the device is full");
+    std::fs::write(device.directory.path().join("ballast"), vec![1; 24 << 20]).expect_err("the device is full");
 
     let (writer, reader) = start_with_spare();
     assert_eq!(reader.last(GROUP).expect("last"), Some((10, 1)));

@@ -24,21 +24,21 @@ fn value() -> Bytes {
     vec![9; 5_000].into()
 }
 
-fn open(folder: &Path) -> Result<Arc<RocksEngine>, storage::Error> {
-    RocksEngine::open(folder, RocksOptions { value_log_bytes_min: 4_096, ..RocksOptions::default() })
+fn open(directory: &Path) -> Result<Arc<RocksEngine>, storage::Error> {
+    RocksEngine::open(directory, RocksOptions { value_log_bytes_min: 4_096, ..RocksOptions::default() })
 }
 
-fn close(folder: &Path, engine: Arc<RocksEngine>) {
+fn close(directory: &Path, engine: Arc<RocksEngine>) {
     drop(engine);
-    assert!(wait_closed(folder, Duration::from_secs(60)));
+    assert!(wait_closed(directory, Duration::from_secs(60)));
 }
 
 /// Writes one large value, and returns its pointer and its extent row as RocksDB stores them.
-fn written(folder: &Path) -> (Vec<u8>, (Vec<u8>, Vec<u8>)) {
-    let engine = open(folder).unwrap();
+fn written(directory: &Path) -> (Vec<u8>, (Vec<u8>, Vec<u8>)) {
+    let engine = open(directory).unwrap();
     engine.write(&[Op::Put { table: Table::Log, key: key(), parts: vec![value()] }], true).unwrap();
-    close(folder, engine);
-    let db = DB::open_cf_for_read_only(&Options::default(), folder, FAMILIES, false).unwrap();
+    close(directory, engine);
+    let db = DB::open_cf_for_read_only(&Options::default(), directory, FAMILIES, false).unwrap();
     let place = db.get_cf(db.cf_handle("log").unwrap(), key()).unwrap().unwrap();
     let held = db.iterator_cf(db.cf_handle("default").unwrap(), IteratorMode::Start).next().unwrap().unwrap();
     (place, (held.0.into(), held.1.into()))
@@ -46,9 +46,9 @@ fn written(folder: &Path) -> (Vec<u8>, (Vec<u8>, Vec<u8>)) {
 
 #[test]
 fn values_and_their_places() {
-    let folder = tempfile::tempdir().unwrap();
-    let (place, held) = written(folder.path());
-    assert_eq!(std::fs::read(folder.path().join(VALUES)).unwrap(), value(), "a file has nothing but values");
+    let directory = tempfile::tempdir().unwrap();
+    let (place, held) = written(directory.path());
+    assert_eq!(std::fs::read(directory.path().join(VALUES)).unwrap(), value(), "a file has nothing but values");
     golden::check(env!("CARGO_MANIFEST_DIR"), "1/value-log", |golden| {
         let place = golden.bytes("Place", &place);
         let held_key = golden.bytes("Held, key", &held.0);
@@ -65,7 +65,7 @@ fn values_and_their_places() {
         // Without its extent the file counts as garbage, and is swept.
         db.put_cf(db.cf_handle("default").unwrap(), held_key, &held.1).unwrap();
         drop(db);
-        std::fs::copy(folder.path().join(VALUES), old.path().join(VALUES)).unwrap();
+        std::fs::copy(directory.path().join(VALUES), old.path().join(VALUES)).unwrap();
         let engine = open(old.path()).unwrap();
         assert_eq!(engine.get(Table::Log, &key()).unwrap(), Some(value()));
         close(old.path(), engine);
@@ -74,10 +74,10 @@ fn values_and_their_places() {
 
 #[test]
 fn how_far_a_disk_is_synced() {
-    let folder = tempfile::tempdir().unwrap();
-    written(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    written(directory.path());
     golden::check(env!("CARGO_MANIFEST_DIR"), "1/synced", |golden| {
-        let stored = golden.bytes("SYNCED", &std::fs::read(folder.path().join("SYNCED")).unwrap());
+        let stored = golden.bytes("SYNCED", &std::fs::read(directory.path().join("SYNCED")).unwrap());
         let old = tempfile::tempdir().unwrap();
         std::fs::write(old.path().join("SYNCED"), stored).unwrap();
         let refused = open(old.path()).err().expect("confirmed writes are missing").to_string();

@@ -1,5 +1,5 @@
 //! RocksDB against sudden death. A child process writes and reports what is confirmed, the parent kills it with SIGKILL
-//! in the middle, reopens and compares; and images of the folder are cut inside the write-ahead log, over the old
+//! in the middle, reopens and compares; and images of the directory are cut inside the write-ahead log, over the old
 //! contents of a recycled file, as a power failure leaves them. FLOTILLA_LONG=1 does more rounds.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use storage::{Options, Writer};
 
 use crate::support::{self, entry, rocks::RocksDisk};
 
-const FOLDER: &str = "FLOTILLA_KILL_FOLDER";
+const DIRECTORY: &str = "FLOTILLA_KILL_FOLDER";
 const SEED: &str = "FLOTILLA_KILL_SEED";
 const GROUPS: [GroupId; 3] = [GroupId(1024), GroupId(1025), GroupId(1026)];
 
@@ -80,9 +80,9 @@ async fn read(engine: std::sync::Arc<RocksEngine>, group: GroupId) -> Log {
 #[tokio::test]
 #[ignore = "not a test: the test below runs it as a child process"]
 async fn write_until_killed() {
-    let folder = std::env::var_os(FOLDER).expect("the parent names a folder");
+    let directory = std::env::var_os(DIRECTORY).expect("the parent names a folder");
     let seed: u64 = std::env::var(SEED).expect("the parent names a seed").parse().expect("seed");
-    let engine = support::rocks::open(Path::new(&folder));
+    let engine = support::rocks::open(Path::new(&directory));
     let (writer, reader) = storage::open(engine, Options::default()).expect("open");
     let mut scripts = Vec::new();
     for group in GROUPS {
@@ -105,10 +105,10 @@ async fn write_until_killed() {
 /// per group. For every fourth seed the time counts from the process start, so that some children die while opening the
 /// store.
 #[allow(clippy::disallowed_methods, reason = "kills a real process at a real moment")]
-fn run_and_kill(folder: &Path, seed: u64, after: Duration) -> Vec<u64> {
+fn run_and_kill(directory: &Path, seed: u64, after: Duration) -> Vec<u64> {
     let mut child = Command::new(std::env::current_exe().expect("this program"))
         .args(["--exact", "rocks::kill::write_until_killed", "--ignored", "--nocapture"])
-        .env(FOLDER, folder)
+        .env(DIRECTORY, directory)
         .env(SEED, seed.to_string())
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit())
@@ -151,7 +151,7 @@ async fn nothing_confirmed_is_lost_by_a_killed_process() {
             logs = vec![Log::new(); GROUPS.len()];
         }
         let after = Duration::from_millis(StdRng::seed_from_u64(seed).random_range(150..900));
-        let confirmed = run_and_kill(disk.folder.path(), seed, after);
+        let confirmed = run_and_kill(disk.directory.path(), seed, after);
         for (place, group) in GROUPS.into_iter().enumerate() {
             let found = read(disk.engine(), group).await;
             let mut script = Script::new(seed, group, std::mem::take(&mut logs[place]));
@@ -172,7 +172,7 @@ async fn nothing_confirmed_is_lost_by_a_killed_process() {
     assert!(total > 100, "only {total} changes were confirmed: this tested nothing");
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     for file in std::fs::read_dir(from).expect("folder") {
         let file = file.expect("file");
         // After a power failure the file SYNCED may be arbitrarily old.
@@ -182,29 +182,29 @@ fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
-/// The newest write-ahead log of a folder.
-fn newest_wal(folder: &Path) -> PathBuf {
-    let files = std::fs::read_dir(folder).expect("folder").map(|file| file.expect("file").path());
+/// The newest write-ahead log of a directory.
+fn newest_wal(directory: &Path) -> PathBuf {
+    let files = std::fs::read_dir(directory).expect("folder").map(|file| file.expect("file").path());
     files.filter(|path| path.extension().is_some_and(|end| end == "log")).max().expect("a write-ahead log")
 }
 
-/// Names and sizes of a folder's files.
-pub(super) fn listing(folder: &Path) -> BTreeMap<OsString, u64> {
-    let files = std::fs::read_dir(folder).expect("folder").flatten();
+/// Names and sizes of a directory's files.
+pub(super) fn listing(directory: &Path) -> BTreeMap<OsString, u64> {
+    let files = std::fs::read_dir(directory).expect("folder").flatten();
     // RocksDB may delete a file during the listing.
     files.filter_map(|file| Some((file.file_name(), file.metadata().ok()?.len()))).collect()
 }
 
-/// Waits until RocksDB's own threads have had nothing to do in a folder for a second.
+/// Waits until RocksDB's own threads have had nothing to do in a directory for a second.
 #[allow(clippy::disallowed_methods, reason = "waits for threads in real time")]
-pub(super) fn await_stillness(folder: &Path) {
+pub(super) fn await_stillness(directory: &Path) {
     let started = Instant::now();
-    let mut seen = listing(folder);
+    let mut seen = listing(directory);
     let mut since = started;
     while since.elapsed() < Duration::from_secs(1) {
         assert!(started.elapsed() < Duration::from_secs(60), "the folder never stands still");
         std::thread::sleep(Duration::from_millis(50));
-        let now = listing(folder);
+        let now = listing(directory);
         if now != seen {
             seen = now;
             since = Instant::now();
@@ -221,13 +221,13 @@ async fn a_torn_tail_over_a_recycled_file_loses_only_what_was_not_synced() {
     let group = GROUPS[0];
     // Enough for several memtables of 1 MiB, so that old write-ahead logs are overwritten.
     let mut next = 1;
-    let mut wal = newest_wal(disk.folder.path());
+    let mut wal = newest_wal(disk.directory.path());
     let mut rotated = 0;
     let mut recycled = false;
     while rotated < 12 || !recycled {
         support::append(&writer, group, support::entries(next..=next + 9, 1, 10_000)).await.expect("append");
         next += 10;
-        let newest = newest_wal(disk.folder.path());
+        let newest = newest_wal(disk.directory.path());
         if newest != wal {
             rotated += 1;
             // A new file holds only the last append. While flushes lag there is no old file to recycle.
@@ -237,7 +237,7 @@ async fn a_torn_tail_over_a_recycled_file_loses_only_what_was_not_synced() {
         assert!(rotated < 100, "no log file is ever recycled");
     }
     // The memtable that was just left is flushed meanwhile.
-    await_stillness(disk.folder.path());
+    await_stillness(disk.directory.path());
     // Small batches, each with the image of the log file after it.
     let mut images = vec![std::fs::read(&wal).expect("image")];
     for index in next..next + 8 {
@@ -245,7 +245,7 @@ async fn a_torn_tail_over_a_recycled_file_loses_only_what_was_not_synced() {
         support::append(&writer, group, vec![entry(index, 1, bytes)]).await.expect("append");
         images.push(std::fs::read(&wal).expect("image"));
     }
-    assert_eq!(newest_wal(disk.folder.path()), wal, "the log file changed in between: choose other sizes");
+    assert_eq!(newest_wal(disk.directory.path()), wal, "the log file changed in between: choose other sizes");
     let before = images[0].len();
     assert!(images.iter().all(|image| image.len() == before), "the file grows: it was not recycled");
     // Where each batch ends in the file: the last byte that differs from the image before it.
@@ -260,9 +260,9 @@ async fn a_torn_tail_over_a_recycled_file_loses_only_what_was_not_synced() {
     for round in 0..rounds(14, 600) {
         let cut = random.random_range(start..=ends[ends.len() - 1]);
         let copy = RocksDisk::new();
-        copy_folder(disk.folder.path(), copy.folder.path());
+        copy_directory(disk.directory.path(), copy.directory.path());
         let torn = if round % 2 == 0 { old[cut..].to_vec() } else { vec![0; old.len() - cut] };
-        std::fs::write(newest_wal(copy.folder.path()), [&new[..cut], &torn].concat()).expect("torn image");
+        std::fs::write(newest_wal(copy.directory.path()), [&new[..cut], &torn].concat()).expect("torn image");
         let found = read(copy.engine(), group).await;
         let whole = ends.iter().filter(|end| **end <= cut).count() as u64;
         let last = found.last().expect("entries").0;

@@ -17,23 +17,23 @@ const PURGES: u64 = 3_000;
 /// If each purge slowed the next one down, the measured times would be many times this limit.
 const LATE: Duration = Duration::from_secs(1);
 
-fn open(folder: &Path) -> std::sync::Arc<RocksEngine> {
-    RocksEngine::open(folder, RocksOptions::default()).expect("open")
+fn open(directory: &Path) -> std::sync::Arc<RocksEngine> {
+    RocksEngine::open(directory, RocksOptions::default()).expect("open")
 }
 
-/// A copy of `folder`, unless a flush or a compaction changed its files meanwhile.
-fn crash_image(folder: &Path) -> Option<TempDir> {
-    let files = || Command::new("ls").arg("-l").arg(folder).output().expect("ls runs").stdout;
+/// A copy of `directory`, unless a flush or a compaction changed its files meanwhile.
+fn crash_image(directory: &Path) -> Option<TempDir> {
+    let files = || Command::new("ls").arg("-l").arg(directory).output().expect("ls runs").stdout;
     let (before, copy) = (files(), TempDir::new().expect("a folder"));
-    let copied = Command::new("cp").arg("-a").arg(folder.join(".")).arg(copy.path()).status().expect("cp runs");
+    let copied = Command::new("cp").arg("-a").arg(directory.join(".")).arg(copy.path()).status().expect("cp runs");
     (copied.success() && files() == before).then_some(copy)
 }
 
-/// The time to open a crash image of `folder`: the fastest of three tries, since the machine may be busy.
+/// The time to open a crash image of `directory`: the fastest of three tries, since the machine may be busy.
 #[allow(clippy::disallowed_methods, reason = "measures a real store")]
-fn start_after_death(folder: &Path) -> Duration {
+fn start_after_death(directory: &Path) -> Duration {
     let start = |_| {
-        let copy = (0..1_000).find_map(|_| crash_image(folder)).expect("the store comes to rest");
+        let copy = (0..1_000).find_map(|_| crash_image(directory)).expect("the store comes to rest");
         let began = Instant::now();
         let engine = open(copy.path());
         let took = began.elapsed();
@@ -47,8 +47,8 @@ fn start_after_death(folder: &Path) -> Duration {
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "measures a real store")]
 async fn a_purge_costs_as_little_as_the_first() {
-    let folder = TempDir::new().expect("a folder");
-    let engine = open(folder.path());
+    let directory = TempDir::new().expect("a folder");
+    let engine = open(directory.path());
     let (writer, reader) = storage::open(engine.clone(), Options::default()).expect("open");
     let head = |index: u64| Row {
         group: GROUP,
@@ -72,12 +72,12 @@ async fn a_purge_costs_as_little_as_the_first() {
     let checkpoints = reader.rows(GROUP, RowKind::Checkpoint).expect("rows");
     assert_eq!(checkpoints, [(head(PURGES - 1).suffix, Bytes::from_static(b"checkpoint"))]);
     assert!(reading < LATE, "30 reads behind purges took {reading:?}");
-    let start = start_after_death(folder.path());
+    let start = start_after_death(directory.path());
     let began = Instant::now();
     engine.flush().expect("flush");
     let flush = began.elapsed();
     println!("30 reads {reading:?}, start {start:?}, flush {flush:?}");
     assert!(start < LATE && flush < LATE, "start {start:?}, flush {flush:?}");
     drop((writer, reader, engine));
-    assert!(wait_closed(folder.path(), support::rocks::CLOSED_WITHIN));
+    assert!(wait_closed(directory.path(), support::rocks::CLOSED_WITHIN));
 }

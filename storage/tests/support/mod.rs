@@ -85,19 +85,19 @@ pub mod rocks {
     /// A stalled disk may keep the engine's last thread alive for a long time.
     pub const CLOSED_WITHIN: Duration = Duration::from_secs(60);
 
-    /// RocksDB in a temporary folder, with memtables so small that tests reach the files.
+    /// RocksDB in a temporary directory, with memtables so small that tests reach the files.
     pub struct RocksDisk {
-        pub folder: TempDir,
+        pub directory: TempDir,
     }
 
     impl RocksDisk {
         pub fn new() -> Self {
-            RocksDisk { folder: tempfile::tempdir().expect("temporary folder") }
+            RocksDisk { directory: tempfile::tempdir().expect("temporary folder") }
         }
 
         /// Waits until RocksDB has closed what the test opened.
         fn closed(&self) -> bool {
-            wait_closed(self.folder.path(), CLOSED_WITHIN)
+            wait_closed(self.directory.path(), CLOSED_WITHIN)
         }
 
         pub fn options() -> RocksOptions {
@@ -110,9 +110,9 @@ pub mod rocks {
             }
         }
 
-        /// Opens the folder once the threads of an earlier engine have released it.
+        /// Opens the directory once the threads of an earlier engine have released it.
         pub fn engine(&self) -> Arc<RocksEngine> {
-            open(self.folder.path())
+            open(self.directory.path())
         }
     }
 
@@ -126,7 +126,7 @@ pub mod rocks {
         try_open(path).expect("open")
     }
 
-    /// Waits for the folder's lock: threads of an earlier engine may have it, and so has a child process (another
+    /// Waits for the directory's lock: threads of an earlier engine may have it, and so has a child process (another
     /// test's `mount`) between its fork and its exec.
     #[allow(clippy::disallowed_methods, reason = "waits for threads in real time")]
     pub fn try_open(path: &std::path::Path) -> Result<Arc<RocksEngine>, Error> {

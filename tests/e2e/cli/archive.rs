@@ -87,8 +87,8 @@ fn week_of_points() -> TempDir {
 
 #[test]
 fn ten_thousand_points_fit_a_screen() {
-    let folder = week_of_points();
-    let place = folder.path().display();
+    let directory = week_of_points();
+    let place = directory.path().display();
     let taken = |text: &str| text.lines().find(|line| line.ends_with("fetch takes this")).unwrap()[..24].to_owned();
 
     let newest = out(&format!("archive ls {place}"));
@@ -107,8 +107,8 @@ fn ten_thousand_points_fit_a_screen() {
 
 #[test]
 fn a_reader_is_told_what_to_do_and_never_shown_a_password() {
-    let folder = TempDir::new().unwrap();
-    let empty = folder.path().display();
+    let directory = TempDir::new().unwrap();
+    let empty = directory.path().display();
     rejects(&format!("archive ls {empty}"), "exact location in the nodes' archive.to");
     rejects(&format!("archive verify {empty} --at yesterday"), "such as 2h");
 
@@ -122,7 +122,7 @@ fn a_reader_is_told_what_to_do_and_never_shown_a_password() {
 
     // A reader needs nothing of a lost cluster.
     let mut ls = Command::new(binary());
-    ls.args(["archive", "ls"]).arg(folder.path()).env("FLOTILLA_CA", "/gone.pem").env("FLOTILLA_CONTEXT", "gone");
+    ls.args(["archive", "ls"]).arg(directory.path()).env("FLOTILLA_CA", "/gone.pem").env("FLOTILLA_CONTEXT", "gone");
     let error = String::from_utf8(feed(&mut ls, "").stderr).unwrap();
     assert!(error.contains("no recovery point"), "{error}");
 }

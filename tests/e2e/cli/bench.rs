@@ -7,16 +7,17 @@ use serde_json::Value;
 
 use crate::ok;
 
-/// Runs a benchmark in a temporary folder. It lasts three seconds, because a disk may stall for two.
+/// Runs a benchmark in a temporary directory. It lasts three seconds, because a disk may stall for two.
 fn report(arguments: &[&str]) -> Value {
-    let folder = tempfile::tempdir().expect("a folder");
-    let svg = folder.path().join("run.svg");
-    let path = folder.path().to_str().expect("UTF-8");
+    let directory = tempfile::tempdir().expect("a folder");
+    let svg = directory.path().join("run.svg");
+    let path = directory.path().to_str().expect("UTF-8");
     let common = ["--dev", "--data", path, "--seconds", "3", "-o", "json", "--svg", svg.to_str().expect("UTF-8")];
     let text = ok(&[&["bench"], arguments, &common[..]].concat(), "");
     let picture = std::fs::read_to_string(&svg).expect("the picture");
     assert!(picture.starts_with("<svg ") && picture.contains("<polyline "), "{picture}");
-    let left: Vec<_> = std::fs::read_dir(folder.path()).expect("the folder").flatten().map(|e| e.file_name()).collect();
+    let left: Vec<_> =
+        std::fs::read_dir(directory.path()).expect("the folder").flatten().map(|e| e.file_name()).collect();
     assert_eq!(left, ["run.svg"], "the cluster's folder stays");
     serde_json::from_str(&text).expect("one JSON object")
 }

@@ -8,8 +8,8 @@ use crate::{flotilla, ok};
 
 #[test]
 fn all_errors_of_a_file_are_reported_at_once() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("node.toml");
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("node.toml");
     std::fs::write(&file, "node_idd = 1\n[listeners]\nkafka = \"0.0.0.0:9092\"\n[raft]\nnode_heartbeat = \"soon\"\n")
         .expect("written");
     let path = file.to_str().expect("UTF-8");
@@ -48,8 +48,8 @@ fn an_open_peer_port_and_an_empty_file_pass_with_a_warning() {
 
 #[test]
 fn the_effective_configuration_names_its_sources() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("node.toml");
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("node.toml");
     std::fs::write(&file, "node_id = 7\nrack = \"a\"\n").expect("written");
     let output = Command::new(harness::binary())
         .args(["server", "--print-config", "--set", "log.level=debug", "--config"])
@@ -64,7 +64,7 @@ fn the_effective_configuration_names_its_sources() {
     assert!(line("rack = \"b\"").ends_with("# $FLOTILLA__RACK"), "{text}");
     assert!(line("log.level = \"debug\"").ends_with("# --set log.level=debug"), "{text}");
     assert!(line("listeners.kafka").ends_with("# default"), "{text}");
-    let again = folder.path().join("printed.toml");
+    let again = directory.path().join("printed.toml");
     std::fs::write(&again, &text).expect("written");
     ok(&["check", "config", again.to_str().expect("UTF-8")], "");
 }
@@ -106,10 +106,10 @@ fn the_files_of_a_cluster_are_compared_also_when_windows_saved_one() {
 
 #[test]
 fn a_listener_that_some_nodes_lack_is_named() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let extra = "listeners.kafka_extra = ['host://127.0.0.1:19092']\nadvertise.kafka_extra = ['host://h:19092']";
     let files = [(1, extra), (2, extra), (3, "")].map(|(id, text)| {
-        let file = folder.path().join(format!("node{id}.toml"));
+        let file = directory.path().join(format!("node{id}.toml"));
         std::fs::write(&file, format!("node_id = {id}\n{text}")).expect("written");
         file.display().to_string()
     });

@@ -16,8 +16,8 @@ pub fn said(output: &Output) -> String {
 
 #[test]
 fn a_command_asks_the_cluster_of_the_context_in_use() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("deep").join("contexts.toml");
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("deep").join("contexts.toml");
     // Nothing listens on these ports, so the error message shows which address was used.
     let port = harness::free_ports(3);
     let [one, two, other] = [0, 1, 2].map(|offset| format!("127.0.0.1:{}", port + offset));

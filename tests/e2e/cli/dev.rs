@@ -74,8 +74,8 @@ fn a_child_that_dies_by_itself_is_reported_and_stays_down() {
 
 #[test]
 fn data_is_there_after_a_restart_of_the_whole() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let options = || Options { data: Some(folder.path().join("data")), ..Options::default() };
+    let directory = tempfile::tempdir().expect("a folder");
+    let options = || Options { data: Some(directory.path().join("data")), ..Options::default() };
     let cluster = Cluster::start(options());
     ok(&["topic", "produce", "kept", "-b", &cluster.bootstrap()], "one\ntwo\nthree\n");
     cluster.stop();
@@ -108,8 +108,8 @@ fn each_node_takes_the_next_port_of_an_extra_listener_and_tools_show_it() {
 
 #[test]
 fn every_restored_node_is_started_or_the_start_is_refused() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let directory = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| directory.path().join(name).display().to_string();
     let source = Cluster::start(Options { nodes: 1, ..Options::default() });
     ok(&["backup", &path("copy"), "--admin", &source.nodes[0].admin], "");
     source.stop();
@@ -151,12 +151,12 @@ fn refused(more: &[String]) -> String {
 }
 
 /// A cluster started by hand, without the harness: standard input is empty from the start.
-fn start_without_input(folder: &Path) -> (Child, Vec<u32>) {
+fn start_without_input(directory: &Path) -> (Child, Vec<u32>) {
     let mut child = Command::new(binary())
         .args(["dev", "--plain"])
         .args(port_flags(free_ports(12)))
         .arg("--data")
-        .arg(folder)
+        .arg(directory)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
@@ -172,8 +172,8 @@ fn start_without_input(folder: &Path) -> (Child, Vec<u32>) {
 
 #[test]
 fn the_end_of_input_stops_nothing_and_sigterm_stops_all() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (mut child, pids) = start_without_input(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let (mut child, pids) = start_without_input(directory.path());
     std::thread::sleep(Duration::from_millis(500));
     assert!(child.try_wait().expect("asked").is_none(), "the process must go on without input");
     signal(child.id(), "TERM");
@@ -183,8 +183,8 @@ fn the_end_of_input_stops_nothing_and_sigterm_stops_all() {
 
 #[test]
 fn children_end_with_a_parent_that_was_killed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (mut child, pids) = start_without_input(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let (mut child, pids) = start_without_input(directory.path());
     child.kill().expect("killed");
     child.wait().expect("reaped");
     within(Duration::from_secs(20), "every child is gone", || pids.iter().all(|pid| !lives(*pid)));

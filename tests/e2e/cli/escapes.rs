@@ -44,11 +44,11 @@ fn a_terminal_gets_bodies_escaped_and_a_pipe_gets_their_bytes() {
 
 #[test]
 fn a_name_stays_on_its_line_of_the_log() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join(NAME);
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join(NAME);
     std::fs::write(&file, "").expect("written");
 
-    // The server warns of the empty file by name, and ends because its folder cannot be made.
+    // The server warns of the empty file by name, and ends because its directory cannot be made.
     let mut server = vec!["server", "--config", file.to_str().expect("UTF-8"), "--data", "/dev/null/data"];
     server.extend(["--kafka=127.0.0.1:0", "--admin=127.0.0.1:0", "--peer=127.0.0.1:0", "--amqp="]);
     let log = String::from_utf8(flotilla(&server, "").stderr).expect("UTF-8");

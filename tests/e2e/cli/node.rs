@@ -74,8 +74,8 @@ fn nodes_on_several_loopback_addresses_are_advertised_where_they_listen() {
 }
 
 #[test]
-fn a_new_data_folder_is_closed_to_other_users_and_an_old_one_keeps_its_mode() {
-    let mode = |folder: &Path| folder.metadata().expect("a folder").permissions().mode() & 0o777;
+fn a_new_data_directory_is_closed_to_other_users_and_an_old_one_keeps_its_mode() {
+    let mode = |directory: &Path| directory.metadata().expect("a folder").permissions().mode() & 0o777;
     let mut servers = Servers::new(2, &[]);
     std::fs::remove_dir(&servers.node(1).data).expect("an empty folder");
     std::fs::set_permissions(&servers.node(2).data, Permissions::from_mode(0o755)).expect("a folder");
@@ -114,7 +114,7 @@ fn a_context_outlives_the_node_that_it_names() {
 }
 
 #[test]
-fn wrong_addresses_and_a_folder_in_use_are_named() {
+fn wrong_addresses_and_a_directory_in_use_are_named() {
     let mut servers = Servers::new(1, &["seeds="]);
     servers.start_all();
     servers.ready_within(WAIT_TIMEOUT);

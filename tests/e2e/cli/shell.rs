@@ -8,8 +8,8 @@ use tempfile::TempDir;
 
 pub struct Shell {
     pub cluster: Cluster,
-    /// The working folder; `flotilla` in it is the binary under test.
-    folder: TempDir,
+    /// The working directory; `flotilla` in it is the binary under test.
+    directory: TempDir,
 }
 
 impl Shell {
@@ -18,14 +18,14 @@ impl Shell {
     }
 
     pub fn with(options: Options) -> Self {
-        let folder = TempDir::new().expect("a folder");
-        std::os::unix::fs::symlink(binary(), folder.path().join("flotilla")).expect("a link");
-        Self { cluster: Cluster::start(options), folder }
+        let directory = TempDir::new().expect("a folder");
+        std::os::unix::fs::symlink(binary(), directory.path().join("flotilla")).expect("a link");
+        Self { cluster: Cluster::start(options), directory }
     }
 
     pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new("bash");
-        command.args(["-e", "-o", "pipefail", "-c", &format!("PATH=$PWD:$PATH; {line}")]).current_dir(&self.folder);
+        command.args(["-e", "-o", "pipefail", "-c", &format!("PATH=$PWD:$PATH; {line}")]).current_dir(&self.directory);
         command.env("FLOTILLA_BOOTSTRAP", self.cluster.bootstrap()).env("FLOTILLA_ADMIN", &self.cluster.nodes[0].admin);
         command
     }

@@ -25,7 +25,7 @@ const COMPARED: [usize; 2] = [3, POINTS - 1];
 
 /// Where a scenario keeps its archive.
 trait Store {
-    /// The folder or the URL.
+    /// The directory or the URL.
     fn place(&self) -> String;
     /// The settings `archive.*` beside `to` and `key_file`. Readers get them as options.
     fn settings(&self) -> Vec<(&'static str, String)>;
@@ -38,10 +38,10 @@ trait Store {
     }
 }
 
-/// A volume, which leaves an empty folder while it is not mounted.
-struct Folder(TempDir);
+/// A volume, which leaves an empty directory while it is not mounted.
+struct Directory(TempDir);
 
-impl Folder {
+impl Directory {
     fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -51,7 +51,7 @@ impl Folder {
     }
 }
 
-impl Store for Folder {
+impl Store for Directory {
     fn place(&self) -> String {
         self.path().display().to_string()
     }
@@ -71,9 +71,9 @@ impl Store for Folder {
     }
 }
 
-/// What an operator keeps apart from the cluster: the way to the store, and a folder with the key.
+/// What an operator keeps apart from the cluster: the way to the store, and a directory with the key.
 struct Desk {
-    folder: TempDir,
+    directory: TempDir,
     settings: Vec<String>,
     /// The place and its options, for `ls`, `verify` and `fetch`.
     place: String,
@@ -81,8 +81,8 @@ struct Desk {
 
 impl Desk {
     fn new(store: &impl Store) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let key_file = folder.path().join("key");
+        let directory = tempfile::tempdir().unwrap();
+        let key_file = directory.path().join("key");
         fs::write(&key_file, KEY).unwrap();
 
         let mut place = store.place();
@@ -91,7 +91,7 @@ impl Desk {
             settings.push(format!("archive.{name}={value}"));
             place += &format!(" --{} {value}", name.replace('_', "-"));
         }
-        Self { folder, settings, place }
+        Self { directory, settings, place }
     }
 
     /// Nodes that all have the place, and are not started.
@@ -117,14 +117,14 @@ impl Desk {
     }
 
     fn backup(&self, mark: usize) -> PathBuf {
-        self.folder.path().join(format!("backup-{mark}"))
+        self.directory.path().join(format!("backup-{mark}"))
     }
 }
 
 #[test]
-fn ten_points_under_load_return_from_a_folder() {
+fn ten_points_under_load_return_from_a_directory() {
     let _room = together();
-    points_under_load(&mut Folder::new());
+    points_under_load(&mut Directory::new());
 }
 
 fn points_under_load(store: &mut impl Store) {
@@ -258,11 +258,11 @@ fn await_finding(servers: &Servers, kind: &str) {
     });
 }
 
-/// The names of the objects in a folder.
-fn files(folder: &Path) -> BTreeSet<String> {
+/// The names of the objects in a directory.
+fn files(directory: &Path) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    // Pruning may remove a folder meanwhile.
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    // Pruning may remove a directory meanwhile.
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let name = entry.file_name().into_string().unwrap();
         if entry.path().is_dir() {
             names.extend(files(&entry.path()).iter().map(|below| format!("{name}/{below}")));

@@ -185,9 +185,9 @@ pub fn page(servers: &Servers, path: &str) -> Value {
     serde_json::from_str(&http::ask(servers.nodes[0].admin(), path).1).unwrap()
 }
 
-/// Runs a command in `folder`, and returns what it wrote to standard error.
-fn flotilla(folder: &Path, line: &str) -> Result<String, String> {
-    let output = Command::new(binary()).args(line.split(' ')).current_dir(folder).output().unwrap();
+/// Runs a command in `directory`, and returns what it wrote to standard error.
+fn flotilla(directory: &Path, line: &str) -> Result<String, String> {
+    let output = Command::new(binary()).args(line.split(' ')).current_dir(directory).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     if output.status.success() { Ok(said) } else { Err(said) }
 }
@@ -199,7 +199,7 @@ pub struct Done {
     pub errors: String,
 }
 
-/// Runs a command in the folder of `servers`, against its first node.
+/// Runs a command in the directory of `servers`, against its first node.
 pub fn run(servers: &Servers, line: &str, input: &str) -> Done {
     let node = &servers.nodes[0];
     let mut command = Command::new(binary());

@@ -93,9 +93,9 @@ fn first_offset(bootstrap: &str) -> u64 {
     text.trim().parse().unwrap_or_else(|_| panic!("{text:?} {}", String::from_utf8_lossy(&output.stderr)))
 }
 
-/// Bytes that a folder takes on its disk.
-fn du(folder: &Path) -> u64 {
-    let output = Command::new("du").args(["-s", "-B1"]).arg(folder).output().expect("du runs");
+/// Bytes that a directory takes on its disk.
+fn du(directory: &Path) -> u64 {
+    let output = Command::new("du").args(["-s", "-B1"]).arg(directory).output().expect("du runs");
     let text = String::from_utf8_lossy(&output.stdout);
     text.split_whitespace().next().and_then(|bytes| bytes.parse().ok()).expect("du says a number")
 }

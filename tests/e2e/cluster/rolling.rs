@@ -131,30 +131,30 @@ fn two_pods_that_are_told_to_stop_while_the_third_is_down_leave_one_by_one() {
 struct PreStop {
     id: u32,
     /// The programs that the image would provide.
-    folder: PathBuf,
+    directory: PathBuf,
     child: Child,
 }
 
 impl PreStop {
     fn start(servers: &mut Servers, id: u32) -> Self {
-        let folder = servers.home.path().join(format!("pod-{id}"));
-        fs::create_dir(&folder).expect("a folder");
-        symlink(binary(), folder.join("flotilla")).expect("a link");
-        let nslookup = folder.join("nslookup");
+        let directory = servers.home.path().join(format!("pod-{id}"));
+        fs::create_dir(&directory).expect("a folder");
+        symlink(binary(), directory.join("flotilla")).expect("a link");
+        let nslookup = directory.join("nslookup");
         fs::write(&nslookup, "#!/bin/sh\ntouch \"$0.ran\"\nexit 1\n").expect("a script");
         fs::set_permissions(&nslookup, fs::Permissions::from_mode(0o755)).expect("a script that runs");
 
         let words = pre_stop_command();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).env("POD", format!("flotilla-{}", id - 1));
-        command.env("PATH", format!("{}:{}", folder.display(), std::env::var("PATH").expect("a path")));
+        command.env("PATH", format!("{}:{}", directory.display(), std::env::var("PATH").expect("a path")));
         command.env("FLOTILLA_ADMIN", servers.node(id).admin().to_string());
-        Self { id, folder, child: command.spawn().expect("the hook starts") }
+        Self { id, directory, child: command.spawn().expect("the hook starts") }
     }
 
     /// The hook looks for its Service only after a rejection.
     fn was_refused(&self) -> bool {
-        self.folder.join("nslookup.ran").exists()
+        self.directory.join("nslookup.ran").exists()
     }
 
     fn has_ended(&mut self) -> bool {

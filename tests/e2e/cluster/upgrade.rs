@@ -224,7 +224,7 @@ fn take_leadership(node: &Server) -> BTreeMap<String, u64> {
 }
 
 fn old_binary_is_refused(servers: &mut Servers, old: &Path, clients: &mut Program) {
-    // A majority is enough to finalize. Node 2 has just restarted, and upgrades its folder when it gets the command.
+    // A majority is enough to finalize. Node 2 has just restarted, and upgrades its directory when it gets the command.
     await_level(servers.node(2), LEVEL);
     let log = servers.node(2).log_bytes();
     restart_on(servers, 2, old);
@@ -253,13 +253,13 @@ fn assert_closed(servers: &Servers, password: &str) {
 #[test]
 #[ignore = "test-all: needs clone"]
 fn old_sample_configs_are_valid() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let earlier = EARLIER_COMMITS.map(|commit| old_binary(&["--fetch", commit]));
     for commit in earlier.into_iter().chain([old_binary(&["--fetch"])]) {
         for name in ["node1.toml", "node4.toml", "single.toml"] {
             let mut git = Command::new("git");
             let text = run(git.current_dir(repository()).arg("show").arg(format!("{commit}:deploy/config/{name}")));
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             std::fs::write(&path, text.expect("the release has this file")).expect("a file");
             run(Command::new(binary()).args(["check", "config"]).arg(path)).expect("the config is valid");
         }

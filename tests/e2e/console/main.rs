@@ -1,4 +1,4 @@
-//! The web console in a real browser: each test starts nodes and runs one script of this folder against them.
+//! The web console in a real browser: each test starts nodes and runs one script of this directory against them.
 //! One at a time, since two cores carry one cluster and one browser.
 
 use std::process::Command;

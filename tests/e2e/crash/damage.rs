@@ -76,17 +76,17 @@ fn damaged_files_are_found_and_nothing_wrong_is_served() {
 /// A node on an old copy could vote twice, and lacks entries that it has acknowledged.
 #[test]
 #[ignore = "test-all: slow"]
-fn an_old_copy_of_a_folder_is_refused_and_marked() {
+fn an_old_copy_of_a_directory_is_refused_and_marked() {
     let _turn = turn();
     let mut world = World::start(2);
     let id = 2;
-    let folder = world.data(id).join("db");
+    let directory = world.data(id).join("db");
     let (old, whole) = (aside(&mut world, id), {
         world.servers.start(id);
         world.healed(healed_within());
         aside(&mut world, id)
     });
-    replace(&folder, old.path());
+    replace(&directory, old.path());
     power::replaced(world.servers.node(id));
     for start in ["the first start", "a later start"] {
         let from = world.servers.node(id).log_bytes();
@@ -99,7 +99,7 @@ fn an_old_copy_of_a_folder_is_refused_and_marked() {
     world.check_cargo();
     let probed = world.probe();
     assert!(probed.status.success(), "the two others do not serve: {probed:?}");
-    replace(&folder, whole.path());
+    replace(&directory, whole.path());
     power::replaced(world.servers.node(id));
     world.servers.start(id);
     let (ready, _) = world.healed(healed_within());
@@ -113,19 +113,19 @@ fn an_old_volume_costs_nothing_though_all_nodes_had_stopped() {
     let _turn = turn();
     let mut world = World::start(3);
     let id = world.servers.leader().expect("a node leads");
-    let folder = world.data(id).join("db");
+    let directory = world.data(id).join("db");
     let aside = |world: &World| TempDir::new_in(world.servers.home.path()).expect("a folder");
     let (old, whole) = (aside(&world), aside(&world));
     stop_all(&mut world);
-    copy(&folder, old.path());
+    copy(&directory, old.path());
     world.servers.start_all();
     world.healed(healed_within());
     let later: String = (0..2_000).map(|number| format!("{number:0>100}\n")).collect();
     world.ok(&["topic", "create", "later", "--partitions", "3", "--replication", "3"], "");
     world.ok(&["topic", "produce", "later", "--batch", "8KiB"], &later);
     stop_all(&mut world);
-    copy(&folder, whole.path());
-    put_back(&folder, old.path());
+    copy(&directory, whole.path());
+    put_back(&directory, old.path());
     power::replaced(world.servers.node(id));
     let from = world.servers.node(id).log_bytes();
     world.servers.start_all();
@@ -138,7 +138,7 @@ fn an_old_volume_costs_nothing_though_all_nodes_had_stopped() {
     assert!(read.iter().copied().eq(later.lines()), "{} of 2000 records are there", read.len());
     world.check_cargo();
     world.servers.node(id).kill();
-    put_back(&folder, whole.path());
+    put_back(&directory, whole.path());
     power::replaced(world.servers.node(id));
     world.servers.start(id);
     let (ready, _) = world.healed(healed_within());
@@ -158,14 +158,14 @@ fn stop_all(world: &mut World) {
 }
 
 /// Replaces all files. `SYNCED` is overwritten in place, so that it stays the same file but gets the old contents.
-fn put_back(folder: &Path, by: &Path) {
-    let place = folder.join("SYNCED");
-    let files = fs::read_dir(folder).expect("the folder").map(|file| file.expect("a file").path());
+fn put_back(directory: &Path, by: &Path) {
+    let place = directory.join("SYNCED");
+    let files = fs::read_dir(directory).expect("the folder").map(|file| file.expect("a file").path());
     files.filter(|path| *path != place).for_each(|path| fs::remove_file(path).expect("a file goes"));
-    copy(by, folder);
+    copy(by, directory);
 }
 
-/// Kills the node and copies its folder.
+/// Kills the node and copies its directory.
 fn aside(world: &mut World, id: u32) -> TempDir {
     power::lost(world.servers.node(id), false);
     world.servers.node(id).kill();
@@ -182,9 +182,9 @@ pub fn any(world: &mut World) -> String {
 
 fn strike(world: &mut World, damage: Damage) -> (Outcome, String) {
     let id = world.dice.pick(&world.servers.ids());
-    let folder = world.data(id).join("db");
+    let directory = world.data(id).join("db");
     let aside = aside(world, id);
-    let Some(path) = choose(&folder, damage.file) else {
+    let Some(path) = choose(&directory, damage.file) else {
         world.servers.start(id);
         return (Outcome::NotMet, format!("node {id} has no {} file", damage.file));
     };
@@ -203,7 +203,7 @@ fn strike(world: &mut World, damage: Damage) -> (Outcome, String) {
         assert!(probed.status.success(), "the two others do not serve: {probed:?}");
     }
     world.servers.node(id).kill();
-    if restore(&folder, aside.path(), &path, outcome) {
+    if restore(&directory, aside.path(), &path, outcome) {
         power::replaced(world.servers.node(id));
     }
     world.servers.start(id);
@@ -244,8 +244,8 @@ fn noticed(world: &mut World, id: u32, from: u64) -> Outcome {
 }
 
 /// The largest table or blob; the write-ahead log in use, the newest that is not empty.
-fn choose(folder: &Path, extension: &str) -> Option<PathBuf> {
-    let files = fs::read_dir(folder).expect("the data folder").map(|file| file.expect("a file").path());
+fn choose(directory: &Path, extension: &str) -> Option<PathBuf> {
+    let files = fs::read_dir(directory).expect("the data folder").map(|file| file.expect("a file").path());
     let size = |path: &PathBuf| fs::metadata(path).map_or(0, |metadata| metadata.len());
     let suited = files.filter(|path| path.extension().is_some_and(|found| found == extension) && size(path) > 0);
     suited.max_by_key(|path| if extension == "log" { (0, path.clone()) } else { (size(path), path.clone()) })
@@ -263,23 +263,23 @@ fn hurt(path: &Path, damage: Damage) {
     file.write_all_at(&[byte[0] ^ 0x10], middle).expect("a byte flips");
 }
 
-/// Restores the whole folder if the node rejected to start, since nothing ran on it. Otherwise restores only the
+/// Restores the whole directory if the node rejected to start, since nothing ran on it. Otherwise restores only the
 /// damaged file, if it still exists: an older copy of the rest would make the node forget its votes. Returns whether
-/// the folder was replaced.
-fn restore(folder: &Path, aside: &Path, path: &Path, outcome: Outcome) -> bool {
+/// the directory was replaced.
+fn restore(directory: &Path, aside: &Path, path: &Path, outcome: Outcome) -> bool {
     let whole = outcome == Outcome::Refused;
     if whole {
-        replace(folder, aside);
+        replace(directory, aside);
     } else if path.exists() {
         fs::copy(aside.join(path.file_name().expect("a name")), path).expect("the file comes back");
     }
     whole
 }
 
-fn replace(folder: &Path, by: &Path) {
-    fs::remove_dir_all(folder).expect("the folder goes");
-    fs::create_dir(folder).expect("a folder");
-    copy(by, folder);
+fn replace(directory: &Path, by: &Path) {
+    fs::remove_dir_all(directory).expect("the folder goes");
+    fs::create_dir(directory).expect("a folder");
+    copy(by, directory);
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -13,20 +13,22 @@ use crate::nats::Publishers;
 use crate::turn;
 
 struct Disk {
-    folder: TempDir,
+    directory: TempDir,
     forgetting: Forgetting,
 }
 
 impl Disk {
     fn new() -> Self {
-        let folder = TempDir::new().expect("a temporary folder");
-        ["data", "journals"].iter().for_each(|name| std::fs::create_dir(folder.path().join(name)).expect("a folder"));
-        let forgetting = Forgetting::build(folder.path());
-        Self { folder, forgetting }
+        let directory = TempDir::new().expect("a temporary folder");
+        ["data", "journals"]
+            .iter()
+            .for_each(|name| std::fs::create_dir(directory.path().join(name)).expect("a folder"));
+        let forgetting = Forgetting::build(directory.path());
+        Self { directory, forgetting }
     }
 
     fn run(&self, script: &str, lose: bool) -> Output {
-        let at = |name: &str| self.folder.path().join(name);
+        let at = |name: &str| self.directory.path().join(name);
         let mut command = Command::new("sh");
         command.args(["-c", script]).current_dir(at("data")).env("LD_PRELOAD", &self.forgetting.library);
         command.env("FORGET_DATA", at("data")).env("FORGET_JOURNAL", at("journals"));
@@ -37,7 +39,7 @@ impl Disk {
     }
 
     fn read(&self, file: &str) -> String {
-        std::fs::read_to_string(self.folder.path().join("data").join(file)).expect("the file is there")
+        std::fs::read_to_string(self.directory.path().join("data").join(file)).expect("the file is there")
     }
 }
 
@@ -67,11 +69,11 @@ fn the_forgetting_disk_forgets_what_was_not_synced_and_only_that() {
 
 /// A synced file is lost if its directory entry was not synced.
 #[test]
-fn the_forgetting_disk_forgets_names_whose_folder_was_not_synced() {
+fn the_forgetting_disk_forgets_names_whose_directory_was_not_synced() {
     let disk = Disk::new();
     let make = |file: &str| disk.run(&format!("printf {file} | dd of={file} conv=fsync"), false);
     let names = || {
-        let files = std::fs::read_dir(disk.folder.path().join("data")).expect("the folder");
+        let files = std::fs::read_dir(disk.directory.path().join("data")).expect("the folder");
         let mut names: Vec<_> =
             files.map(|file| file.expect("a file").file_name().into_string().expect("text")).collect();
         names.sort();

@@ -7,22 +7,22 @@ use std::process::{Child, Command, Stdio};
 
 const TRIES: u32 = 50;
 
-/// The disk, seen at `folder` by processes in its namespace only.
+/// The disk, seen at `directory` by processes in its namespace only.
 pub struct SmallDisk {
     holder: Child,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl SmallDisk {
-    pub fn new(folder: &Path, megabytes: u32) -> Self {
+    pub fn new(directory: &Path, megabytes: u32) -> Self {
         let script = format!("mount -t tmpfs -o size={megabytes}m none \"$0\" && echo mounted && exec cat");
         let mut command = Command::new("unshare");
-        command.args(["--mount", "--propagation", "private", "sh", "-c", &script]).arg(folder);
+        command.args(["--mount", "--propagation", "private", "sh", "-c", &script]).arg(directory);
         let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("unshare runs");
 
         let mut line = String::new();
         let answer = holder.stdout.take().expect("stdout is piped");
-        let disk = Self { holder, folder: folder.to_owned() };
+        let disk = Self { holder, directory: directory.to_owned() };
         BufReader::new(answer).read_line(&mut line).expect("the holder answers or ends");
         assert_eq!(line, "mounted\n", "a small disk needs the right to mount");
         disk
@@ -35,7 +35,7 @@ impl SmallDisk {
 
     /// The disk's root, from outside of its namespace.
     pub fn root(&self) -> PathBuf {
-        let inside = self.folder.strip_prefix("/").expect("an absolute path");
+        let inside = self.directory.strip_prefix("/").expect("an absolute path");
         PathBuf::from(format!("/proc/{}/root", self.holder.id())).join(inside)
     }
 

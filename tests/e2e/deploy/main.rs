@@ -8,7 +8,7 @@ use harness::{Cluster, Options, binary, free_ports, repository};
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// Runs a script behind `wrapper`, in a temporary folder that is deleted from outside the script's mounts.
+/// Runs a script behind `wrapper`, in a temporary directory that is deleted from outside the script's mounts.
 fn passes(wrapper: &mut Command, script: &str, case: &str) {
     let work = tempfile::tempdir().expect("a temporary folder");
     let tests = repository().join("tests");

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use harness::{binary, free_ports, repository};
 
-/// Runs a script of this folder, which may import the modules of `tests/e2e/manual`.
+/// Runs a script of this directory, which may import the modules of `tests/e2e/manual`.
 fn passes(script: &str, arguments: &[String]) {
     let tests = repository().join("tests");
     let work = tempfile::tempdir().expect("a temporary folder");

@@ -35,7 +35,7 @@ const INSTALL: &str = "docs/install.md";
 const BESIDE_A_PEER: [&str; 3] =
     ["docs/develop/from-kafka.md", "docs/develop/from-redis.md", "docs/develop/from-nats.md"];
 
-/// Runs a script of this folder behind `wrapper`.
+/// Runs a script of this directory behind `wrapper`.
 fn passes(wrapper: &mut Command, script: &str, arguments: &[&str]) {
     let tests = repository().join("tests");
     let work = tempfile::tempdir().expect("a temporary folder");
@@ -51,18 +51,18 @@ fn passes_on_a_new_cluster(script: &str, arguments: &[&str]) {
         [BACKUP | RESTORE] => archive_settings(data.path()),
         _ => &[],
     };
-    let folder = Some(data.path().to_owned());
-    let options = Options { data: folder, settings, redis: true, nats: true, ..Options::default() };
+    let directory = Some(data.path().to_owned());
+    let options = Options { data: directory, settings, redis: true, nats: true, ..Options::default() };
     let cluster = Cluster::start(options);
     let ready = cluster.ready.to_string();
     passes(Command::new("env").env("FLOTILLA_READY", ready).env("FLOTILLA_DEV_DATA", data.path()), script, arguments);
     cluster.stop();
 }
 
-/// Puts the archive and its key into `folder`, from where the page links them to its desk.
-fn archive_settings(folder: &Path) -> &'static [&'static str] {
-    fs::write(folder.join("archive.key"), "the key of the archive in the manual").expect("a file");
-    let setting = |key: &str, name: &str| -> &'static str { format!("{key}={}/{name}", folder.display()).leak() };
+/// Puts the archive and its key into `directory`, from where the page links them to its desk.
+fn archive_settings(directory: &Path) -> &'static [&'static str] {
+    fs::write(directory.join("archive.key"), "the key of the archive in the manual").expect("a file");
+    let setting = |key: &str, name: &str| -> &'static str { format!("{key}={}/{name}", directory.display()).leak() };
     vec![setting("archive.to", "vault"), setting("archive.key_file", "archive.key")].leak()
 }
 

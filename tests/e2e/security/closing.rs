@@ -63,7 +63,7 @@ fn the_commands_of_acl_missing_allow_what_was_watched_and_nothing_else() {
     assert!(kafka::serves_strangers(node.kafka()));
 }
 
-/// In the site's folder, where `flotilla` is the node's owner.
+/// In the site's directory, where `flotilla` is the node's owner.
 pub fn run_in_a_shell(site: &Site, script: &str) {
     let mut shell = Command::new("sh");
     shell.arg("-e").current_dir(site.path("")).env_clear().env("BINARY", binary());

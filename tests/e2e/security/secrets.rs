@@ -207,7 +207,8 @@ fn a_full_backup_restores_users_rules_ca_and_switches_and_dev_runs_on_it() {
     assert_eq!(site.ok(&format!("acl ls --admin {} --ca ca.pem --user ann", open.admin)), rules);
 }
 
-/// `flotilla dev` on a folder of one node. Its standard error goes to `FOLDER.log`. The node ends with the program.
+/// `flotilla dev` on a directory of one node. Its standard error goes to `DIRECTORY.log`. The node ends with the
+/// program.
 struct Dev {
     _program: Program,
     kafka: SocketAddr,
@@ -215,12 +216,12 @@ struct Dev {
 }
 
 impl Dev {
-    fn start(site: &Site, folder: &str) -> Self {
+    fn start(site: &Site, directory: &str) -> Self {
         let first = free_ports(4);
         let [kafka, admin, amqp, peer] = [0, 1, 2, 3].map(|offset| first + offset);
         let ports = format!("--kafka-port {kafka} --admin-port {admin} --amqp-port {amqp} --peer-port {peer}");
-        let mut dev = site.command(&format!("dev --plain --data {folder} {ports}"));
-        let mut program = Program::start(dev.stderr(File::create(site.path(&format!("{folder}.log"))).unwrap()));
+        let mut dev = site.command(&format!("dev --plain --data {directory} {ports}"));
+        let mut program = Program::start(dev.stderr(File::create(site.path(&format!("{directory}.log"))).unwrap()));
         while !program.line().expect("flotilla dev gets ready").contains(r#""event":"ready""#) {}
 
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));

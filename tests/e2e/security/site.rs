@@ -1,4 +1,4 @@
-//! A cluster with the folder in which its operator works. Commands and requests go to node 1.
+//! A cluster with the directory in which its operator works. Commands and requests go to node 1.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -137,13 +137,13 @@ pub fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// All files below `folder` as one text.
-pub fn text_below(folder: &Path) -> String {
+/// All files below `directory` as one text.
+pub fn text_below(directory: &Path) -> String {
     let read = |path: PathBuf| match path.is_dir() {
         true => text_below(&path),
         false => String::from_utf8_lossy(&fs::read(path).expect("a file")).into_owned(),
     };
-    fs::read_dir(folder).expect("a folder").map(|entry| read(entry.expect("an entry").path())).collect()
+    fs::read_dir(directory).expect("a folder").map(|entry| read(entry.expect("an entry").path())).collect()
 }
 
 /// The first private key in `text`, in PEM. A backup has it in JSON.

@@ -20,7 +20,7 @@ fn a_starting_node_serves_no_messages_and_no_changes_and_keeps_its_switches() {
     assert!(kafka::serves_strangers(site.node().kafka()));
     site.fails(&format!("user ls --admin {} {OWNER}", site.servers.nodes[1].admin()));
 
-    // Node 3 has an empty folder, and node 1 an old one that says "open". Neither can know what holds today.
+    // Node 3 has an empty directory, and node 1 an old one that says "open". Neither can know what holds today.
     leave_node_1_alone(&mut site);
     site.servers.start(3);
     http::ask(site.servers.node(3).admin(), "/livez");

@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run amqp wire/fuzz/seeds/amqp` from the folder wire/.
+//! `cargo +nightly fuzz run amqp wire/fuzz/seeds/amqp` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run batch wire/fuzz/seeds/batch` from the folder wire/.
+//! `cargo +nightly fuzz run batch wire/fuzz/seeds/batch` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run cluster_node wire/fuzz/seeds/cluster_node` from the folder wire/.
+//! `cargo +nightly fuzz run cluster_node wire/fuzz/seeds/cluster_node` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

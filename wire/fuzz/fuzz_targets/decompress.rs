@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run decompress wire/fuzz/seeds/decompress` from the folder wire/.
+//! `cargo +nightly fuzz run decompress wire/fuzz/seeds/decompress` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

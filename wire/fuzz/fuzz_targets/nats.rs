@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run nats wire/fuzz/seeds/nats` from the folder wire/.
+//! `cargo +nightly fuzz run nats wire/fuzz/seeds/nats` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run request wire/fuzz/seeds/request` from the folder wire/.
+//! `cargo +nightly fuzz run request wire/fuzz/seeds/request` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

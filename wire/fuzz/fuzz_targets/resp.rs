@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run resp wire/fuzz/seeds/resp` from the folder wire/.
+//! `cargo +nightly fuzz run resp wire/fuzz/seeds/resp` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run response wire/fuzz/seeds/response` from the folder wire/.
+//! `cargo +nightly fuzz run response wire/fuzz/seeds/response` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run sasl wire/fuzz/seeds/sasl` from the folder wire/.
+//! `cargo +nightly fuzz run sasl wire/fuzz/seeds/sasl` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

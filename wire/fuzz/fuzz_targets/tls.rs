@@ -1,4 +1,4 @@
-//! `cargo +nightly fuzz run tls wire/fuzz/seeds/tls` from the folder wire/.
+//! `cargo +nightly fuzz run tls wire/fuzz/seeds/tls` from the directory wire/.
 #![no_main]
 #[allow(dead_code)]
 #[path = "../targets.rs"]

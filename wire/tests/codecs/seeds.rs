@@ -58,9 +58,9 @@ fn check(target: fn(&[u8]), name: &str, bytes: &[u8], extra: usize) {
     assert!(peak <= limit, "{name}: {peak} bytes held for {} of input", bytes.len());
 }
 
-fn seeds(folder: &str) -> Vec<(String, Vec<u8>)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds").join(folder);
-    let mut seeds: Vec<_> = std::fs::read_dir(folder)
+fn seeds(directory: &str) -> Vec<(String, Vec<u8>)> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds").join(directory);
+    let mut seeds: Vec<_> = std::fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .map(|path| (path.display().to_string(), std::fs::read(&path).unwrap()))
@@ -113,11 +113,11 @@ fn amqp_frame(bytes: &mut [u8]) {
 }
 
 /// `fixed` bytes at the front stay as they are in half the rounds; three of four inputs become frames again.
-fn run(folder: &str, target: fn(&[u8]), fixed: usize, reframe: Option<Reframe>, extra: usize) {
-    let seeds = seeds(folder);
-    assert!(seeds.len() >= 5, "{folder}: {} seeds", seeds.len());
+fn run(directory: &str, target: fn(&[u8]), fixed: usize, reframe: Option<Reframe>, extra: usize) {
+    let seeds = seeds(directory);
+    assert!(seeds.len() >= 5, "{directory}: {} seeds", seeds.len());
     let rounds = if std::env::var_os("FLOTILLA_LONG").is_some() { 20_000 } else { 200 };
-    let mut random = Random(folder.len() as u64);
+    let mut random = Random(directory.len() as u64);
     for (name, seed) in &seeds {
         check(target, name, seed, extra);
         for cut in 0..seed.len().min(300) {

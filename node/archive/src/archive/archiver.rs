@@ -156,7 +156,7 @@ impl Archiver {
         let mut reports = self.reports().await;
         reports.retain(|_, report| report.place.is_some());
         let first = *reports.keys().next().ok_or(ArchiverError::NoPlace)?;
-        // A change of the schedule must not mark the disk below a folder that is not mounted.
+        // A change of the schedule must not mark the disk below a directory that is not mounted.
         let may_mark = !present.is_on || present == settings;
         for (&node, report) in &mut reports {
             let probed = self.cluster.call_node(node, ProbeArchive { marks: may_mark && node == first }).await;

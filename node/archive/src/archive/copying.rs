@@ -151,7 +151,7 @@ impl Archiver {
 
         let mut copied = Box::pin(copy_cluster(&self.backups, &mut sink, options)).await;
         *pausing.lock() = None;
-        // A folder may be unmounted during the copy. A later point shows that by missing its parent.
+        // A directory may be unmounted during the copy. A later point shows that by missing its parent.
         if copied.is_ok()
             && chain.first.is_none()
             && let Err(error) = archive.check_marker().await

@@ -11,9 +11,9 @@ use crate::backup;
 pub enum FormatError {
     #[error(transparent)]
     Store(#[from] ObjectError),
-    /// Of the folder that `fetch` writes.
+    /// Of the directory that `fetch` writes.
     #[error(transparent)]
-    Folder(#[from] backup::Error),
+    Directory(#[from] backup::Error),
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]

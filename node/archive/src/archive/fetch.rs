@@ -38,11 +38,11 @@ impl Archive {
         &self,
         listing: &Listing,
         point: &PointName,
-        folder: &Path,
+        directory: &Path,
         options: FetchOptions<'_>,
         progress: OnProgress<'_>,
     ) -> Result<Manifest, FormatError> {
-        let download = Download::open(folder)?;
+        let download = Download::open(directory)?;
         let fetched =
             async { self.open(listing, point, Others::Skipped, progress).await?.fetch(options, download).await }.await;
         self.advise(listing, point, fetched, progress).await

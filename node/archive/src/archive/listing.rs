@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use node_base::platform::{FolderStore, StoredObject};
+use node_base::platform::{DirectoryStore, StoredObject};
 
 use super::error::ChoiceError;
 use super::names::{GenerationName, Name, PointName};
@@ -60,7 +60,7 @@ impl Listing {
     pub(super) fn all(objects: Vec<StoredObject>) -> Vec<Self> {
         let mut generations: BTreeMap<GenerationName, Generation> = BTreeMap::new();
         for StoredObject { name, bytes, written_ms } in objects {
-            let unfinished = name.strip_suffix(FolderStore::UNFINISHED);
+            let unfinished = name.strip_suffix(DirectoryStore::UNFINISHED);
             let Some(parsed) = Name::parse(unfinished.unwrap_or(&name)) else { continue };
             let generation = generations.entry(parsed.generation().clone()).or_insert_with_key(|name| Generation {
                 name: name.clone(),

@@ -5,7 +5,7 @@ use std::fmt;
 
 use jiff::Timestamp;
 
-/// The folder of a generation: `CLUSTER/NUMBER-ID`.
+/// The directory of a generation: `CLUSTER/NUMBER-ID`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GenerationName {
     pub cluster_id: String,
@@ -73,8 +73,8 @@ impl PointName {
 impl Name {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (cluster, rest) = text.split_once('/')?;
-        let (folder, file) = rest.split_once('/')?;
-        let (number, id) = folder.split_once('-')?;
+        let (directory, file) = rest.split_once('/')?;
+        let (number, id) = directory.split_once('-')?;
         let generation =
             GenerationName { cluster_id: unescape(cluster)?, number: decimal(number)?, id: hexadecimal(id)? };
 
@@ -126,8 +126,8 @@ pub(super) fn escape(cluster_id: &str) -> String {
     cluster_id.bytes().map(escaped).collect()
 }
 
-fn unescape(folder: &str) -> Option<String> {
-    let mut parts = folder.split('.');
+fn unescape(directory: &str) -> Option<String> {
+    let mut parts = directory.split('.');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
         let (digits, plain) = part.split_at_checked(2)?;

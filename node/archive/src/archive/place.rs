@@ -53,7 +53,7 @@ impl Archive {
         Ok(self.store.put(MARKER, Bytes::from_static(MARKER_TEXT.as_bytes())).await?)
     }
 
-    /// Keeps points off the disk below a folder that is not mounted.
+    /// Keeps points off the disk below a directory that is not mounted.
     pub async fn check_marker(&self) -> Result<(), FormatError> {
         match self.store.get(MARKER, 0..1).await {
             Ok(_) => Ok(()),
@@ -71,7 +71,7 @@ impl Archive {
 
     /// For a reader: the listing of the named cluster, or else of the only one that has points.
     pub async fn find(&self, cluster_id: Option<&str>) -> Result<Listing, FormatError> {
-        // An empty id would list `/`, which for a folder is the whole machine.
+        // An empty id would list `/`, which for a directory is the whole machine.
         if let Some(cluster_id) = cluster_id.filter(|id| !id.is_empty()) {
             let listing = self.list(cluster_id).await?;
             if listing.points().next().is_some() {

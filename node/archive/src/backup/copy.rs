@@ -11,7 +11,7 @@ use model::{GroupId, NodeId};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::folder::LeftOut;
+use super::directory::LeftOut;
 use super::increment::{BadPiece, Transfer};
 use super::nodes::Look;
 use super::outcome::{Copied, CopiedGroup, CopyError, CopyEvent, OnEvent};

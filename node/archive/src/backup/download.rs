@@ -13,7 +13,7 @@ use std::path::Path;
 use model::GroupId;
 use serde::{Deserialize, Serialize};
 
-use super::folder::{BackupFile, BackupFolder, Error, JOURNAL, MANIFEST, Manifest, SEAL, hex};
+use super::directory::{BackupDirectory, BackupFile, Error, JOURNAL, MANIFEST, Manifest, SEAL, hex};
 use super::hash::Sha256;
 
 const NEXT_JOURNAL: &str = "flotilla-fetch.journal.new";
@@ -49,7 +49,7 @@ impl Written {
 }
 
 pub(crate) struct Download {
-    folder: BackupFolder,
+    directory: BackupDirectory,
     journal: Journal,
     files: BTreeMap<GroupId, Written>,
     unsaved_bytes: usize,
@@ -60,7 +60,7 @@ impl Download {
     /// Takes a directory that is new, empty, or left by an unfinished download.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let is_unfinished = path.join(JOURNAL).exists();
-        let folder = if is_unfinished { BackupFolder(path.to_owned()) } else { BackupFolder::create(path)? };
+        let directory = if is_unfinished { BackupDirectory(path.to_owned()) } else { BackupDirectory::create(path)? };
 
         // Some network file systems cannot lock a directory, which must not prevent a restore.
         let lock = File::open(path).map_err(Error::at(path))?;
@@ -71,9 +71,9 @@ impl Download {
         // Another download may have completed the directory before this one got the lock.
         let journal: Journal = match fs::read(path.join(JOURNAL)) {
             Ok(text) => serde_json::from_slice(&text).unwrap_or_default(),
-            Err(_) => BackupFolder::check_empty(path).map(|()| Journal::default())?,
+            Err(_) => BackupDirectory::check_empty(path).map(|()| Journal::default())?,
         };
-        Ok(Self { folder, journal, files: BTreeMap::new(), unsaved_bytes: 0, _lock: lock })
+        Ok(Self { directory, journal, files: BTreeMap::new(), unsaved_bytes: 0, _lock: lock })
     }
 
     /// The recovery point that the previous run was downloading; empty if there is none.
@@ -89,7 +89,7 @@ impl Download {
         keeps: impl Fn(GroupId) -> bool,
         progress: impl Fn(u64, u64),
     ) -> Result<BTreeMap<GroupId, u64>, Error> {
-        append(&self.folder.0.join(JOURNAL), &[])?;
+        append(&self.directory.0.join(JOURNAL), &[])?;
         self.journal.parts.retain(|group, _| keeps(*group));
         let total: u64 = self.journal.parts.values().map(|part| part.bytes).sum();
         let mut done = 0;
@@ -102,18 +102,18 @@ impl Download {
             done += part.bytes;
         }
 
-        self.remove_other_files().map_err(Error::at(&self.folder.0))?;
+        self.remove_other_files().map_err(Error::at(&self.directory.0))?;
         self.journal.point = point;
         self.save()?;
         Ok(self.files.iter().map(|(group, written)| (*group, written.bytes)).collect())
     }
 
     fn remove_other_files(&self) -> io::Result<()> {
-        for entry in fs::read_dir(&self.folder.0)? {
+        for entry in fs::read_dir(&self.directory.0)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             let group = name.strip_suffix(".frames").and_then(|id| id.parse().ok()).map(GroupId);
             if name == SEAL || name == MANIFEST || group.is_some_and(|group| !self.files.contains_key(&group)) {
-                fs::remove_file(self.folder.0.join(name))?;
+                fs::remove_file(self.directory.0.join(name))?;
             }
         }
         Ok(())
@@ -121,7 +121,7 @@ impl Download {
 
     /// Shortens a group's file to at most `length` bytes, and computes their checksum.
     fn truncate(&self, group: GroupId, length: u64, progress: &dyn Fn(u64)) -> io::Result<Written> {
-        let mut input = self.folder.open(group)?.take(length);
+        let mut input = self.directory.open(group)?.take(length);
         let mut written = Written::empty();
         while let bytes @ [_, ..] = input.fill_buf()? {
             let count = bytes.len();
@@ -129,13 +129,13 @@ impl Download {
             input.consume(count);
             progress(written.bytes);
         }
-        File::options().write(true).open(self.folder.path_of(group))?.set_len(written.bytes)?;
+        File::options().write(true).open(self.directory.path_of(group))?.set_len(written.bytes)?;
         Ok(written)
     }
 
     /// Appends to a group's file. A later run keeps all of `bytes` or none.
     pub fn write(&mut self, group: GroupId, bytes: &[u8]) -> Result<(), Error> {
-        append(&self.folder.path_of(group), bytes)?;
+        append(&self.directory.path_of(group), bytes)?;
         self.files.entry(group).or_insert_with(Written::empty).add(bytes);
         self.unsaved_bytes += bytes.len();
         if self.unsaved_bytes >= UNSAVED_BYTES_MAX { self.save() } else { Ok(()) }
@@ -145,10 +145,10 @@ impl Download {
     pub fn save(&mut self) -> Result<(), Error> {
         self.unsaved_bytes = 0;
         self.journal.parts = self.files.iter().map(|(group, written)| (*group, written.describe(""))).collect();
-        let next = self.folder.0.join(NEXT_JOURNAL);
+        let next = self.directory.0.join(NEXT_JOURNAL);
         let text = serde_json::to_vec(&self.journal).map_err(|error| Error::at(&next)(error.into()))?;
         fs::write(&next, text).map_err(Error::at(&next))?;
-        fs::rename(&next, self.folder.0.join(JOURNAL)).map_err(Error::at(&next))?;
+        fs::rename(&next, self.directory.0.join(JOURNAL)).map_err(Error::at(&next))?;
         Ok(())
     }
 
@@ -157,9 +157,9 @@ impl Download {
         if self.files.remove(&group).is_none() {
             return Ok(false);
         }
-        let path = self.folder.path_of(group);
+        let path = self.directory.path_of(group);
         let mut length = 0;
-        for frame in self.folder.frames(group).map_err(Error::at(&path))? {
+        for frame in self.directory.frames(group).map_err(Error::at(&path))? {
             match frame {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
                 frame => length += frame.map_err(Error::at(&path))?.encoded_bytes(),
@@ -167,7 +167,7 @@ impl Download {
         }
 
         if length == 0 {
-            self.folder.discard_part(group)?;
+            self.directory.discard_part(group)?;
             return Ok(false);
         }
         let written = self.truncate(group, length, &|_| ()).map_err(Error::at(&path))?;
@@ -180,14 +180,14 @@ impl Download {
         for (group, part) in &mut manifest.parts {
             part.bytes = 0;
             if let Some(written) = self.files.get(group) {
-                let path = self.folder.path_of(*group);
+                let path = self.directory.path_of(*group);
                 File::open(&path).and_then(|file| file.sync_all()).map_err(Error::at(&path))?;
                 *part = written.describe(&part.name);
             }
         }
-        self.folder.seal(manifest)?;
-        fs::remove_file(self.folder.0.join(JOURNAL)).map_err(Error::at(&self.folder.0))?;
-        self.folder.sync()
+        self.directory.seal(manifest)?;
+        fs::remove_file(self.directory.0.join(JOURNAL)).map_err(Error::at(&self.directory.0))?;
+        self.directory.sync()
     }
 }
 

@@ -11,7 +11,7 @@ use model::record::BatchFacts;
 use node_base::Policies;
 use serde::Serialize;
 
-use super::folder::{BackupFolder, Error, Manifest};
+use super::directory::{BackupDirectory, Error, Manifest};
 
 /// The records of one topic that are older than its `retention.ms`, or than its stream's `x-max-age`.
 #[derive(Debug, Serialize)]
@@ -24,7 +24,7 @@ pub struct ExpiredRecords {
     pub has_queue: bool,
 }
 
-impl BackupFolder {
+impl BackupDirectory {
     /// The records of `topic` that have expired at `at_ms`, if any have.
     pub fn expired(
         &self,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::GroupId;
 
-use super::folder::LeftOut;
+use super::directory::LeftOut;
 use super::sink::Held;
 
 /// The cluster at one moment, as the sink now has it.

@@ -8,7 +8,7 @@ use model::{GroupId, NodeId};
 use node_base::rpc::backups::{Indexes, NodeCut};
 
 use super::choice::ChosenReplica;
-use super::folder::LeftOut;
+use super::directory::LeftOut;
 use super::nodes::{NodeError, Obstacles};
 use super::sink::Held;
 

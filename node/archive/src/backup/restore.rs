@@ -1,6 +1,6 @@
 //! Fills the stores of a new cluster from a verified backup. The nodes later find each other through their seeds.
-//! Invariant: store ids follow from the backup and the `RestoreOptions`, so folders of different restores reject each
-//! other.
+//! Invariant: store ids follow from the backup and the `RestoreOptions`, so directories of different restores reject
+//! each other.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,8 +20,8 @@ use raft::backup::{Frame, Restore, without_deleted};
 use sha2::{Digest, Sha256};
 use storage::Engine;
 
+use super::directory::{BackupDirectory, Error, Manifest};
 use super::expired::ExpiredRecords;
-use super::folder::{BackupFolder, Error, Manifest};
 
 /// More entries than a log gains in a millisecond, on average.
 const ENTRIES_PER_MS: u64 = 16;
@@ -40,15 +40,15 @@ pub struct RestoreOptions {
 pub struct NewCluster {
     pub image: Arc<Image>,
     pub manifest: Manifest,
-    folder: BackupFolder,
+    directory: BackupDirectory,
     controller: Frame,
     keeps_expired: bool,
 }
 
 impl NewCluster {
-    pub fn plan(folder: BackupFolder, manifest: Manifest, shape: RestoreOptions) -> Result<Self, Error> {
+    pub fn plan(directory: BackupDirectory, manifest: Manifest, shape: RestoreOptions) -> Result<Self, Error> {
         let RestoreOptions { cluster_id, nodes, keeps_expired, is_open } = shape;
-        let (frame, mut copied) = folder.controller()?;
+        let (frame, mut copied) = directory.controller()?;
         let nodes = nodes.unwrap_or(copied.nodes.len() as u32);
         let mut seed = Sha256::new_with_prefix(format!("{cluster_id} {nodes}"));
         manifest.parts.values().for_each(|part| seed.update(&part.sha256));
@@ -69,14 +69,14 @@ impl NewCluster {
         if image.feature(STORAGE_VERSION) > STORAGE_VERSION.max {
             return Err(Error::Newer);
         }
-        Ok(Self { image, manifest, folder, controller, keeps_expired })
+        Ok(Self { image, manifest, directory, controller, keeps_expired })
     }
 
     /// The topics that have records older than their retention at `at_ms`.
     pub fn expired(&self, at_ms: i64) -> Result<Vec<ExpiredRecords>, Error> {
         let mut expired = Vec::new();
         for topic in self.image.topics.values().filter(|topic| !topic.is_internal()) {
-            expired.extend(self.folder.expired(&self.manifest, &self.image, topic, at_ms)?);
+            expired.extend(self.directory.expired(&self.manifest, &self.image, topic, at_ms)?);
         }
         Ok(expired)
     }
@@ -92,7 +92,7 @@ impl NewCluster {
             let may_have_ttl = queue.kind() == LogKind::RedisStream || queue.kind().has_subjects();
             // The backup may lack the log, or the first records of a replica that was catching up.
             if may_have_ttl
-                && let Ok(log) = self.folder.replay(queue.partition_group)
+                && let Ok(log) = self.directory.replay(queue.partition_group)
                 && log.machine().stream().has_deadline_by(at_ms)
             {
                 names.push(queue.name.as_str());
@@ -106,7 +106,7 @@ impl NewCluster {
         let shards = self.image.topic(CONSUMER_OFFSETS).into_iter().flat_map(|topic| topic.partitions.iter());
         let mut aborted = 0;
         for shard in shards.filter(|shard| self.manifest.parts.contains_key(&shard.group)) {
-            aborted += self.folder.shard(shard.group)?.restore_transactions();
+            aborted += self.directory.shard(shard.group)?.restore_transactions();
         }
         Ok(aborted)
     }
@@ -140,7 +140,7 @@ impl NewCluster {
             compression: None,
         };
         let written = restore.write(&writer, &reader, &mut std::iter::once(Ok(self.controller.clone()))).await;
-        written.map_err(Error::at(&self.folder.path_of(group)))?;
+        written.map_err(Error::at(&self.directory.path_of(group)))?;
         for (topic, _, placed) in self.image.groups_of_node(node) {
             let restore = Restore {
                 group: placed.group,
@@ -152,10 +152,10 @@ impl NewCluster {
                 lifts_deadlines: self.keeps_expired && self.image.kind_of(topic) != LogKind::RedisStrings,
                 compression: codec_of(&self.image, topic.id, node),
             };
-            let path = self.folder.path_of(placed.group);
+            let path = self.directory.path_of(placed.group);
             if self.manifest.parts.contains_key(&placed.group) {
                 let count = |frame: &io::Result<Frame>| progress(frame.as_ref().map_or(0, Frame::encoded_bytes));
-                let open = || self.folder.frames(placed.group).map(|frames| frames.inspect(count));
+                let open = || self.directory.frames(placed.group).map(|frames| frames.inspect(count));
                 let mut frames: Box<dyn Iterator<Item = io::Result<Frame>> + '_> = if topic.is_internal() {
                     Box::new(open().map_err(Error::at(&path))?)
                 } else {

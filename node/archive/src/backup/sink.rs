@@ -1,4 +1,4 @@
-//! Where the frames of a copy go: into a backup's folder, or into a point of the archive, which has earlier frames.
+//! Where the frames of a copy go: into a backup's directory, or into a point of the archive, which has earlier frames.
 //! Invariant: a group's pieces arrive in order and without a gap, and those that last come before those that do not.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use model::GroupId;
 use serde::{Deserialize, Serialize};
 
-use super::folder::{BackupFile, BackupFolder, Error, PartWriter};
+use super::directory::{BackupDirectory, BackupFile, Error, PartWriter};
 
 /// How far a sink holds a group. It counts applied entries only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,20 +52,20 @@ pub trait Sink: Send {
     fn discard(&mut self, group: GroupId) -> Result<(), Self::Error>;
 }
 
-/// Fills a backup's folder. It blocks its thread, so it serves commands and no node.
-pub struct FolderSink<'a> {
-    folder: &'a BackupFolder,
+/// Fills a backup's directory. It blocks its thread, so it serves commands and no node.
+pub struct DirectorySink<'a> {
+    directory: &'a BackupDirectory,
     open: BTreeMap<GroupId, PartWriter>,
     pub parts: BTreeMap<GroupId, BackupFile>,
 }
 
-impl<'a> FolderSink<'a> {
-    pub fn new(folder: &'a BackupFolder) -> Self {
-        Self { folder, open: BTreeMap::new(), parts: BTreeMap::new() }
+impl<'a> DirectorySink<'a> {
+    pub fn new(directory: &'a BackupDirectory) -> Self {
+        Self { directory, open: BTreeMap::new(), parts: BTreeMap::new() }
     }
 }
 
-impl Sink for FolderSink<'_> {
+impl Sink for DirectorySink<'_> {
     type Error = Error;
 
     fn held(&self) -> BTreeMap<GroupId, Held> {
@@ -75,7 +75,7 @@ impl Sink for FolderSink<'_> {
     async fn write(&mut self, piece: Piece) -> Result<(), Error> {
         let mut file = match self.open.remove(&piece.group) {
             Some(file) => file,
-            None => self.folder.write_part(piece.group)?,
+            None => self.directory.write_part(piece.group)?,
         };
         file.write(&piece.frames)?;
         self.open.insert(piece.group, file);
@@ -92,6 +92,6 @@ impl Sink for FolderSink<'_> {
     fn discard(&mut self, group: GroupId) -> Result<(), Error> {
         self.open.remove(&group);
         self.parts.remove(&group);
-        self.folder.discard_part(group)
+        self.directory.discard_part(group)
     }
 }

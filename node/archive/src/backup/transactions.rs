@@ -9,9 +9,9 @@ use model::coordinator::CoordinatorMachine;
 use model::partition::PartitionMachine;
 use model::transaction::Outcome;
 
-use super::folder::{BackupFolder, Error, Manifest};
+use super::directory::{BackupDirectory, Error, Manifest};
 
-impl BackupFolder {
+impl BackupDirectory {
     /// The producers whose transaction is open in `log`, but was committed by the moment of the backup. Verifies the
     /// files that it reads. A shard that the backup lacks has committed nothing.
     pub fn committed_producers(

@@ -15,7 +15,7 @@ use crate::tasks::Tasks;
 
 pub struct Context {
     pub node: NodeId,
-    /// The id of the node's data folder.
+    /// The id of the node's data directory.
     pub store: StoreId,
     /// Identifies this start of the node, so that names in ractor's registry are never reused.
     pub boot: u64,

@@ -33,11 +33,11 @@ impl ArchiveConfig {
     pub fn problems(&self) -> Vec<(&'static str, &'static str)> {
         let endpoint = self.endpoint.as_deref().unwrap_or("https://");
         let is_http = endpoint.starts_with("https://") || endpoint.starts_with("http://");
-        let is_folder = matches!(self.to, Some(ArchivePlace::Folder(_)));
+        let is_directory = matches!(self.to, Some(ArchivePlace::Directory(_)));
         let rules = [
             (may_hold_secret(endpoint), "archive.endpoint", NO_PASSWORD),
             (!is_http, "archive.endpoint", "must begin with https:// or http://"),
-            (is_folder && self.endpoint.is_some(), "archive.endpoint", "requires archive.to to begin with s3://"),
+            (is_directory && self.endpoint.is_some(), "archive.endpoint", "requires archive.to to begin with s3://"),
             (
                 self.role && self.credentials_file.is_some(),
                 "archive.role",
@@ -56,7 +56,7 @@ fn may_hold_secret(url: &str) -> bool {
 /// Where an archive is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArchivePlace {
-    Folder(PathBuf),
+    Directory(PathBuf),
     /// `prefix` may be empty, and has no slash at its ends.
     Bucket {
         bucket: String,
@@ -74,10 +74,10 @@ impl FromStr for ArchivePlace {
 
 impl ArchivePlace {
     fn parse(text: &str) -> Result<Self, ArchivePlaceError> {
-        // A mistyped URL must not become a folder on the disk that the archive is meant to outlive.
+        // A mistyped URL must not become a directory on the disk that the archive is meant to outlive.
         let is_url = text.split('/').next().is_some_and(|first| first.contains(':'));
         if !is_url {
-            return if text.is_empty() { Err(ArchivePlaceError::Malformed) } else { Ok(Self::Folder(text.into())) };
+            return if text.is_empty() { Err(ArchivePlaceError::Malformed) } else { Ok(Self::Directory(text.into())) };
         }
         if may_hold_secret(text) {
             return Err(ArchivePlaceError::ContainsCredentials);
@@ -95,7 +95,7 @@ impl ArchivePlace {
 impl fmt::Display for ArchivePlace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Folder(path) => write!(f, "{}", path.display()),
+            Self::Directory(path) => write!(f, "{}", path.display()),
             Self::Bucket { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
             Self::Bucket { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
         }
@@ -118,7 +118,7 @@ mod tests {
     use crate::config::load::{Sources, load};
 
     #[test]
-    fn a_place_is_a_folder_or_a_bucket_and_never_a_mistyped_url() {
+    fn a_place_is_a_directory_or_a_bucket_and_never_a_mistyped_url() {
         for text in ["/srv/a:b", "archive", "s3://bucket", "s3://bucket/prod/eu"] {
             assert_eq!(text.parse::<ArchivePlace>().unwrap().to_string(), text);
         }

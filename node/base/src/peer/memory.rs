@@ -1,5 +1,5 @@
-//! Stores the sync positions that other nodes report, so that an old copy of a data folder is recognised even after all
-//! nodes have stopped (ADR 065). Must never block a runtime thread on the disk.
+//! Stores the sync positions that other nodes report, so that an old copy of a data directory is recognised even after
+//! all nodes have stopped (ADR 065). Must never block a runtime thread on the disk.
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! A place for objects that are written once, such as a folder or a bucket. Names are paths with `/`, below the place.
+//! A place for objects that are written once, such as a directory or a bucket. Names are paths with `/`, below the
+//! place.
 //! Invariant: an object is listed and read whole or not at all, and is durable when `put` returns.
 
-mod folder;
+mod directory;
 mod memory;
 
 use std::ops::Range;
@@ -9,7 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-pub use folder::FolderStore;
+pub use directory::DirectoryStore;
 pub use memory::MemoryStore;
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -71,9 +72,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_and_memory_behave_alike() {
-        let folder = tempfile::tempdir().unwrap();
-        conforms(&FolderStore::new(folder.path().join("new"))).await;
+    async fn a_directory_and_memory_behave_alike() {
+        let directory = tempfile::tempdir().unwrap();
+        conforms(&DirectoryStore::new(directory.path().join("new"))).await;
         conforms(&MemoryStore::default()).await;
     }
 }

@@ -87,8 +87,8 @@ impl Place {
                 Sources { file: Some(check::read(path)?), variables: server::variables()?, ..Sources::default() };
             file = load(&sources)?.settings.archive;
         }
-        // The folder may be a copy of the file's bucket.
-        if matches!(place, ArchivePlace::Folder(_)) {
+        // The directory may be a copy of the file's bucket.
+        if matches!(place, ArchivePlace::Directory(_)) {
             file.endpoint = None;
         }
         if self.role || self.credentials_file.is_some() {

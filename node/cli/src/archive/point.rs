@@ -85,7 +85,7 @@ pub async fn verify(place: &Place, choice: &Choice, format: Format) -> anyhow::R
 pub async fn fetch(
     place: &Place,
     choice: &Choice,
-    folder: &Path,
+    directory: &Path,
     topic: Option<&str>,
     vhost: Option<&str>,
     format: Format,
@@ -95,7 +95,7 @@ pub async fn fetch(
 
     let options = FetchOptions { topic, vhost, cuts_damaged_logs: choice.partial };
     let bar = terminal::spinner("fetching")?;
-    let fetched = Box::pin(archive.fetch(&listing, point, folder, options, &|progress| show(&bar, progress))).await;
+    let fetched = Box::pin(archive.fetch(&listing, point, directory, options, &|progress| show(&bar, progress))).await;
     drop(bar);
 
     let manifest = fetched.map_err(|error| match &error {
@@ -105,15 +105,15 @@ pub async fn fetch(
         }
         _ => in_flags(&error),
     })?;
-    let folder = folder.display();
-    let code = report(format, vec![("backup", folder.to_string())], point, &manifest)?;
+    let directory = directory.display();
+    let code = report(format, vec![("backup", directory.to_string())], point, &manifest)?;
     output::note(match topic {
         Some(topic) => {
             let vhost = vhost.map(|vhost| format!(" --vhost {vhost}")).unwrap_or_default();
-            let command = format!("flotilla restore {folder} --topic {topic}{vhost}");
+            let command = format!("flotilla restore {directory} --topic {topic}{vhost}");
             format!("to restore the topic into the running cluster, run `{command}`")
         }
-        None => format!("to create the data directories of a new cluster, run `flotilla restore {folder} restored`"),
+        None => format!("to create the data directories of a new cluster, run `flotilla restore {directory} restored`"),
     });
     Ok(code)
 }

@@ -14,7 +14,7 @@ use indicatif::ProgressBar;
 use model::GroupId;
 use model::controller::{ControllerMachine, Image, Topic};
 use model::record::BatchKind;
-use node_archive::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest, find_topic};
+use node_archive::backup::{BackupDirectory, ExpiredRecords, LeftOut, Manifest, find_topic};
 use node_base::message::{Content, PROPERTIES};
 use node_base::platform::{Clock, SystemClock};
 use node_client::{Backoff, COMMAND_TIMEOUT, Client, ConfigChange, Error, Producer, UNPACKED_BYTES_MAX};
@@ -48,7 +48,7 @@ const RECORD_FRAME_BYTES: usize = 36;
 
 /// A topic in a backup.
 struct Saved {
-    folder: BackupFolder,
+    directory: BackupDirectory,
     manifest: Manifest,
     image: Arc<Image>,
     topic: Arc<Topic>,
@@ -73,8 +73,8 @@ struct Restored {
 }
 
 pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
-    let saved = Saved::open(BackupFolder(options.backup.clone()), name, options.vhost.as_deref())?;
-    verify(&saved.folder, &saved.manifest, |group| saved.has(group))?;
+    let saved = Saved::open(BackupDirectory(options.backup.clone()), name, options.vhost.as_deref())?;
+    verify(&saved.directory, &saved.manifest, |group| saved.has(group))?;
     let queue = saved.image.queue_of_topic(saved.topic.id);
     if let Some(declaration) = queue.and_then(|queue| StreamDeclaration::of(&saved.image, queue))
         && Box::pin(stream::run(options, &saved, declaration)).await?
@@ -128,10 +128,10 @@ fn warn(saved: &Saved, target: &Target) {
 }
 
 impl Saved {
-    fn open(folder: BackupFolder, name: &str, vhost: Option<&str>) -> anyhow::Result<Self> {
-        let manifest = folder.manifest()?;
-        verify(&folder, &manifest, |group| group == GroupId::CONTROLLER)?;
-        let image = ControllerMachine::restore(folder.controller()?.1).image();
+    fn open(directory: BackupDirectory, name: &str, vhost: Option<&str>) -> anyhow::Result<Self> {
+        let manifest = directory.manifest()?;
+        verify(&directory, &manifest, |group| group == GroupId::CONTROLLER)?;
+        let image = ControllerMachine::restore(directory.controller()?.1).image();
 
         let Some(topic) = find_topic(&image, name, vhost)?.cloned() else {
             bail!("the backup has no topic {name}; its manifest.json lists all partitions");
@@ -144,7 +144,7 @@ impl Saved {
         );
         ensure!(!topic.is_internal(), "topic {name} is internal, and can be restored only with the whole cluster");
 
-        let saved = Self { folder, manifest, image, topic };
+        let saved = Self { directory, manifest, image, topic };
         let is_deleted = saved.manifest.deleted.iter().any(|group| saved.has(*group));
         ensure!(!is_deleted, "topic {name} was deleted while the backup was made: use an earlier backup");
         if !saved.manifest.parts.keys().any(|group| saved.has(*group)) {
@@ -171,7 +171,7 @@ impl Saved {
         }
         let soon_ms = SystemClock::new().wall_ms() + SOON_MS;
         let reading = terminal::spinner("checking for expired data")?;
-        let expired = self.folder.expired(&self.manifest, &self.image, &self.topic, soon_ms)?;
+        let expired = self.directory.expired(&self.manifest, &self.image, &self.topic, soon_ms)?;
         drop(reading);
         if let Some(ExpiredRecords { retention_ms, records, .. }) = &expired {
             output::warn(format!(
@@ -321,8 +321,8 @@ impl Loader<'_> {
     async fn partition(&mut self, saved: &Saved, group: GroupId, index: i32) -> anyhow::Result<()> {
         // The bar stands still while the replay reads the whole log.
         self.bar.set_message(format!("restoring partition {index}"));
-        let mut replay = saved.folder.replay(group)?;
-        let committed = saved.folder.committed_producers(&saved.manifest, &saved.image, replay.machine())?;
+        let mut replay = saved.directory.replay(group)?;
+        let committed = saved.directory.committed_producers(&saved.manifest, &saved.image, replay.machine())?;
         let aborted = replay.machine().open_transactions().filter(|open| !committed.contains(&open.producer.id));
         self.restored.aborted.extend(aborted.map(|open| (open.producer.id, open.begin.number)));
 

@@ -1,7 +1,7 @@
 //! How a node becomes a member of a cluster: as one of the expected founders, or by joining later.
 //! Owns the roster, the record of that decision, which is on disk before another node learns of it.
-//! Invariants: a folder takes part in one founding only; a node whose id is registered with another folder starts no
-//! Raft group. Never erases a folder; `Membership` says what the node waits for or why it is rejected.
+//! Invariants: a directory takes part in one founding only; a node whose id is registered with another directory starts
+//! no Raft group. Never erases a directory; `Membership` says what the node waits for or why it is rejected.
 mod admission;
 mod answer;
 #[cfg(test)]
@@ -39,7 +39,7 @@ pub enum Error {
     /// The joining node tries again.
     #[error("this node does not belong to a cluster yet")]
     NoCluster,
-    /// The request names another node or folder than the sender's.
+    /// The request names another node or directory than the sender's.
     #[error("the join request does not match the node id or data directory of its sender")]
     NotItself,
     /// The joining node tries again.
@@ -84,7 +84,7 @@ struct State {
 }
 
 impl Bootstrap {
-    /// Reads the roster, if the folder has one.
+    /// Reads the roster, if the directory has one.
     ///
     /// # Errors
     /// The storage engine fails.

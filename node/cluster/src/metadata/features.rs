@@ -22,7 +22,7 @@ use crate::access::{Caller, Permit, Run};
 
 /// Between two attempts to begin a new cluster at its founders' level.
 const RETRY: Duration = Duration::from_millis(200);
-/// How long a request waits for the image to reach the level of the data folder.
+/// How long a request waits for the image to reach the level of the data directory.
 const LEVEL_WAIT: Duration = Duration::from_secs(5);
 
 /// A feature whose level applies to the whole cluster.
@@ -94,13 +94,13 @@ impl Metadata {
         }
     }
 
-    /// Waits briefly until the image of a node that starts has the level of its data folder.
+    /// Waits briefly until the image of a node that starts has the level of its data directory.
     pub async fn await_level(&self) {
         let _or_lower = self.require(Level::V4).await;
     }
 
     /// Checks that the cluster stores at `level` or above. The image of a new cluster, or of a node that starts,
-    /// reaches the level of the data folder a moment late: a rejection waits for that.
+    /// reaches the level of the data directory a moment late: a rejection waits for that.
     pub async fn require(&self, level: Level) -> Result<(), LevelTooLow> {
         let awaited = self.base.peers.directory().storage().min(level.number());
         let mut images = self.base.image_watch();

@@ -32,7 +32,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// Each start is on a new folder.
+/// Each start is on a new directory.
 async fn starts(home: &Path) -> Result<()> {
     let mut of_open = Vec::new();
     let mut of_dev = Vec::new();
@@ -72,8 +72,8 @@ async fn channel(in_flight: usize) -> Result<()> {
     measure("a tokio channel, no disk", in_flight, publish, work).await
 }
 
-async fn library(folder: &Path, in_flight: usize) -> Result<()> {
-    let flotilla = Flotilla::open(folder).await?;
+async fn library(directory: &Path, in_flight: usize) -> Result<()> {
+    let flotilla = Flotilla::open(directory).await?;
     let jobs = flotilla.queue("jobs").await?;
     let workers = jobs.workers(in_flight);
     let publish = move |payload: String| {

@@ -1,4 +1,4 @@
-//! The library beside real server processes: nodes that are killed, and a folder that grows into three nodes.
+//! The library beside real server processes: nodes that are killed, and a directory that grows into three nodes.
 
 use std::time::Duration;
 
@@ -59,12 +59,12 @@ async fn the_suite_passes_on_three_nodes_that_are_killed_in_turn() {
 }
 
 #[tokio::test]
-async fn a_folder_opens_the_listeners_for_redis_and_nats() {
-    let folder = tempfile::tempdir().unwrap();
+async fn a_directory_opens_the_listeners_for_redis_and_nats() {
+    let directory = tempfile::tempdir().unwrap();
     let redis = harness::free_ports(2);
     let nats = redis + 1;
     let settings = format!("[listeners]\nredis = '127.0.0.1:{redis}'\nnats = '127.0.0.1:{nats}'");
-    let flotilla = Flotilla::open_with(&folder, &settings).await.unwrap();
+    let flotilla = Flotilla::open_with(&directory, &settings).await.unwrap();
 
     for (port, request, expected) in [(redis, "PING\r\n", b"+PONG"), (nats, "", b"INFO ")] {
         let mut socket = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
@@ -75,16 +75,16 @@ async fn a_folder_opens_the_listeners_for_redis_and_nats() {
     }
     flotilla.close().await.unwrap();
 
-    let unreachable = Flotilla::open_with(&folder, "listeners.nats = '127.0.0.1:0'").await;
+    let unreachable = Flotilla::open_with(&directory, "listeners.nats = '127.0.0.1:0'").await;
     assert!(matches!(&unreachable, Err(Error::Invalid(why)) if why.contains("other than 0")), "{unreachable:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_quota_makes_a_queue_full_until_it_is_removed() {
     let mut servers = Servers::at(harness::free_ports(harness::PORTS), 1, 1, &[]);
-    let folder = servers.node(1).data.clone();
+    let directory = servers.node(1).data.clone();
     let admin = servers.node(1).admin().to_string();
-    let embedded = Flotilla::open_with(&folder, &format!("listeners.admin = '{admin}'")).await.unwrap();
+    let embedded = Flotilla::open_with(&directory, &format!("listeners.admin = '{admin}'")).await.unwrap();
     let jobs = embedded.queue("jobs").await.unwrap();
 
     command(&admin, &["quota", "set", "--vhost", "/", "max-disk-bytes=0"]);
@@ -103,18 +103,18 @@ async fn a_disk_quota_makes_a_queue_full_until_it_is_removed() {
 /// Follows docs/develop/embedded.md#move-to-a-cluster.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "test-long: slow"]
-async fn a_folder_grows_into_three_nodes() {
+async fn a_directory_grows_into_three_nodes() {
     let mut servers = Servers::at(harness::free_ports(harness::PORTS * 3), 3, 1, &[]);
-    let folder = servers.node(1).data.clone();
+    let directory = servers.node(1).data.clone();
     let [kafka, admin] = [servers.node(1).kafka(), servers.node(1).admin()];
-    let embedded = Flotilla::open_with(&folder, &format!("listeners.admin = '{admin}'")).await.unwrap();
+    let embedded = Flotilla::open_with(&directory, &format!("listeners.admin = '{admin}'")).await.unwrap();
     embedded.queue("jobs").await.unwrap().publish_all(numbers(100)).await.unwrap();
     assert_eq!(harness::http::ask(admin, "/").0, 200, "the console is there");
     assert!(command(&admin.to_string(), &["queue", "ls"]).contains("jobs.dead"));
     embedded.close().await.unwrap();
     assert!(matches!(Flotilla::connect(&url(&servers)).await, Err(Error::Failed(_))));
 
-    // A server on the same folder, which goes away and returns while a publish waits.
+    // A server on the same directory, which goes away and returns while a publish waits.
     servers.start(1);
     soon(async {
         while harness::http::get(admin, "/readyz").is_none_or(|(status, _)| status != 200) {
@@ -139,14 +139,14 @@ async fn a_folder_grows_into_three_nodes() {
     servers.node(1).stop();
     assert_eq!(soon(jobs.depth()).await, Ok(101));
 
-    // The folder is a member's now, and opens only as one.
-    let alone = Flotilla::open(&folder).await;
+    // The directory is a member's now, and opens only as one.
+    let alone = Flotilla::open(&directory).await;
     assert!(matches!(&alone, Err(Error::Folder(why)) if why.contains("several nodes")), "{alone:?}");
     let [peer, proxy] = [2, 3].map(|index| format!("127.0.0.1:{}", kafka.port() + index));
     let member =
         format!("advertise.peer = '{proxy}'\n[listeners]\nkafka = '{kafka}'\nadmin = '{admin}'\npeer = '{peer}'");
     servers.proxy.process(1, std::process::id());
-    let member = Flotilla::open_with(&folder, &member).await.unwrap();
+    let member = Flotilla::open_with(&directory, &member).await.unwrap();
     drain(&member.queue("jobs").await.unwrap(), &numbers(100)).await;
     member.close().await.unwrap();
 }

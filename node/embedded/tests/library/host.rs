@@ -8,7 +8,7 @@ use flotilla::Flotilla;
 
 use crate::support::{WAIT_TIMEOUT, drain};
 
-const FOLDER: &str = "FLOTILLA_TEST_FOLDER";
+const DIRECTORY: &str = "FLOTILLA_TEST_FOLDER";
 const LIFE: &str = "FLOTILLA_TEST_LIFE";
 const PUBLISHERS: usize = 16;
 /// The bits of SIGHUP, SIGINT, SIGTERM and SIGCHLD in the masks of /proc.
@@ -19,7 +19,7 @@ const SIGNALS: u64 = 1 | 1 << 1 | 1 << 14 | 1 << 16;
 #[ignore = "not a test: the test below runs it as a child process"]
 async fn work_until_killed() {
     let life = std::env::var(LIFE).expect("the parent names a life");
-    let flotilla = Flotilla::open(std::env::var(FOLDER).expect("the parent names a folder")).await.unwrap();
+    let flotilla = Flotilla::open(std::env::var(DIRECTORY).expect("the parent names a folder")).await.unwrap();
     let jobs = flotilla.queue("jobs").await.unwrap();
     for publisher in 0..PUBLISHERS {
         let jobs = jobs.clone();
@@ -47,13 +47,13 @@ async fn work_until_killed() {
 
 #[tokio::test]
 async fn a_host_that_is_killed_under_load_loses_nothing() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut confirmed = BTreeSet::new();
     let mut done = BTreeSet::new();
     for life in 0..harness::count(2, 50) {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--ignored", "--nocapture", "--exact", "host::work_until_killed"]).stdout(Stdio::piped());
-        let mut child = command.env(FOLDER, folder.path()).env(LIFE, life.to_string()).spawn().unwrap();
+        let mut child = command.env(DIRECTORY, directory.path()).env(LIFE, life.to_string()).spawn().unwrap();
 
         let enough = confirmed.len() + 100 + life * 37 % 200;
         let mut installed = None;
@@ -75,7 +75,7 @@ async fn a_host_that_is_killed_under_load_loses_nothing() {
 
     let left: Vec<&String> = confirmed.difference(&done).collect();
     assert!(!left.is_empty(), "the kills came in the middle of the work");
-    drain(&Flotilla::open(&folder).await.unwrap().queue("jobs").await.unwrap(), &left).await;
+    drain(&Flotilla::open(&directory).await.unwrap().queue("jobs").await.unwrap(), &left).await;
 }
 
 /// The TCP sockets and the signal handlers of a process.

@@ -1,8 +1,8 @@
-//! The library as its users see it: one suite on a folder, a throw-away broker and a cluster whose nodes are killed,
+//! The library as its users see it: one suite on a directory, a throw-away broker and a cluster whose nodes are killed,
 //! and the faults that only one of these can have.
 
 mod cluster;
-mod folder;
+mod directory;
 mod host;
 mod network;
 mod outside;

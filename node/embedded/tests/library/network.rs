@@ -69,8 +69,8 @@ async fn a_declaration_ends_in_time_however_many_nodes_are_silent() {
 
 #[tokio::test]
 async fn a_paused_clock_ends_no_request_to_an_embedded_node() {
-    let folder = tempfile::tempdir().unwrap();
-    let flotilla = Flotilla::open(&folder).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let flotilla = Flotilla::open(&directory).await.unwrap();
     tokio::time::pause();
     let jobs = flotilla.queue("jobs").await.unwrap();
     assert_eq!(jobs.depth().await, Ok(0));

@@ -62,10 +62,10 @@ async fn a_temporary_broker_serves_kafka_clients_until_it_is_dropped() {
 
 #[tokio::test]
 async fn a_cluster_that_goes_away_ends_the_handlers_of_an_ordered_queue_and_is_waited_for() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let address = format!("127.0.0.1:{}", harness::free_ports(1));
     let settings = format!("listeners.amqp = '{address}'");
-    let cluster = Flotilla::open_with(&folder, &settings).await.unwrap();
+    let cluster = Flotilla::open_with(&directory, &settings).await.unwrap();
     let flotilla = Flotilla::connect(&format!("amqp://{address}")).await.unwrap();
     let jobs = flotilla.queue("jobs").ordered().await.unwrap();
     let of_ann = |step: &str| Message::from(step).with_key("ann");
@@ -92,7 +92,7 @@ async fn a_cluster_that_goes_away_ends_the_handlers_of_an_ordered_queue_and_is_w
     let hasty = jobs.publish_within(of_ann("cancel"), MOMENT).await;
     assert!(matches!(hasty, Err(Error::Unconfirmed(_))), "{hasty:?}");
 
-    let _cluster = Flotilla::open_with(&folder, &settings).await.unwrap();
+    let _cluster = Flotilla::open_with(&directory, &settings).await.unwrap();
     assert_eq!(soon(publishing).await.unwrap(), Ok(()));
     let calls = pool.until_all(&["ship"]).await;
     assert_eq!(calls.iter().map(text).collect::<Vec<_>>(), ["order", "pay", "ship"]);

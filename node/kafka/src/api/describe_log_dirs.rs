@@ -1,5 +1,5 @@
 //! DescribeLogDirs (35): bytes of this node's replicas and of the volume under them (KIP-113, KIP-827).
-//! The folder of a decommissioned node is cordoned: it takes no new replica (KIP-1066).
+//! The directory of a decommissioned node is cordoned: it takes no new replica (KIP-1066).
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::controller::Duty;
@@ -14,7 +14,7 @@ use wire::kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 use crate::Call;
 
-/// The response as a whole has an error from this version on; before, a rejection lists no folder.
+/// The response as a whole has an error from this version on; before, a rejection lists no directory.
 const ERROR_FROM: i16 = 3;
 
 pub(crate) async fn answer(call: Call, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {

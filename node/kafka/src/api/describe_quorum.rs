@@ -17,7 +17,7 @@ use crate::Call;
 const METADATA: &str = "__cluster_metadata";
 /// The name that the address of a member is given, as in Kafka's own configurations.
 const CONTROLLER_LISTENER: Str = Str::from_static("CONTROLLER");
-/// Versions from this version on have ids of data folders, and the addresses of the members.
+/// Versions from this version on have ids of data directories, and the addresses of the members.
 const NODES_FROM: i16 = 2;
 
 pub(crate) async fn answer(call: Call, request: DescribeQuorumRequest) -> DescribeQuorumResponse {

@@ -104,7 +104,7 @@ fn publish(group: &raft::Group, context: &Arc<Context>) -> impl Future<Output = 
 
 /// Opens the gate for the image's storage level, and publishes the image unless a newer one is published.
 pub(super) fn publish_image(context: &Context, image: Arc<Image>) {
-    // While the log is replayed, the data folder knows the level before the image does.
+    // While the log is replayed, the data directory knows the level before the image does.
     context.groups.raise_level(image.feature(STORAGE_VERSION).max(context.peers.directory().storage()));
 
     let version = image.version;

@@ -117,8 +117,8 @@ impl Actor for Root {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Image(image) => {
-                // An image from before this data folder was registered names replicas that were lost with the previous
-                // folder. Opening such a replica empty would forget the writes that it acknowledged.
+                // An image from before this data directory was registered names replicas that were lost with the
+                // previous directory. Opening such a replica empty would forget the writes that it acknowledged.
                 if image.nodes.get(&self.context.node).is_none_or(|me| me.store != self.context.store) {
                     return Ok(());
                 }

@@ -7,7 +7,7 @@ use model::TopicId;
 use model::controller::security::{SecurityChange, UserChange};
 use model::controller::{Command, CreateTopics, NewTopic};
 use model::named::Named;
-use node_archive::backup::{BackupFolder, Copied, CopiedGroup, Held, Piece, Sink};
+use node_archive::backup::{BackupDirectory, Copied, CopiedGroup, Held, Piece, Sink};
 use node_archive::{Archive, ArchiveKey, ArchiveStatus, ArchiverError, FetchOptions, Generation, RoundState};
 use node_base::config::{ArchiveConfig, Storage};
 use node_base::platform::{Clock, EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
@@ -334,7 +334,7 @@ async fn points_go_on_beside_a_slow_new_generation_and_a_full_place_is_tried_eac
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_folder_that_is_unmounted_in_a_round_is_no_damage_and_is_not_marked_by_a_new_schedule() {
+async fn a_directory_that_is_unmounted_in_a_round_is_no_damage_and_is_not_marked_by_a_new_schedule() {
     let scene = Scene::archiving().await;
     scene.world.faults.lock().slow_packs = 1;
     let unmount = async {
@@ -513,15 +513,18 @@ async fn a_mirror_keeps_its_gaps_and_its_migration() {
     assert!(scene.newest_point_verifies().await);
 
     let directory = tempfile::tempdir().unwrap();
-    let folder = BackupFolder(directory.path().join("backup"));
+    let backup_directory = BackupDirectory(directory.path().join("backup"));
     let archive = Archive::new(Arc::new(scene.world.objects.clone()), None);
     let listing = archive.find(None).await.unwrap();
     let point = listing.choose(None, false).unwrap();
-    Box::pin(archive.fetch(&listing, point, &folder.0, FetchOptions::default(), &|_| ())).await.unwrap();
+    Box::pin(archive.fetch(&listing, point, &backup_directory.0, FetchOptions::default(), &|_| ())).await.unwrap();
 
     let image = handles.image();
-    assert_eq!(folder.controller().unwrap().1.settings.sections.migrations, image.settings.sections.migrations);
-    let mut log = folder.replay(image.topic("orders").unwrap().partitions[0].group).unwrap();
+    assert_eq!(
+        backup_directory.controller().unwrap().1.settings.sections.migrations,
+        image.settings.sections.migrations
+    );
+    let mut log = backup_directory.replay(image.topic("orders").unwrap().partitions[0].group).unwrap();
     assert!(model::stream::mirror::is_read_only(log.machine().stream()));
     let offsets: Vec<i64> = std::iter::from_fn(|| log.next_batch().unwrap()).map(|batch| batch.base_offset).collect();
     assert_eq!(offsets, [OFFSETS[0], OFFSETS[1], END - 1], "the last batch marks the final gap");

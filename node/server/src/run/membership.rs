@@ -19,7 +19,7 @@ use crate::actors::Tree;
 /// The delay between attempts to register this node.
 const REGISTER_RETRY: Duration = Duration::from_millis(200);
 
-/// Puts the actors into `tree` once they run. Fails the node if the store fails, a peer rejects the data folder for
+/// Puts the actors into `tree` once they run. Fails the node if the store fails, a peer rejects the data directory for
 /// good, or the node cannot join.
 pub(super) async fn live(parts: Parts, tree: Arc<Mutex<Option<Tree>>>, stop: Stop, report: oneshot::Sender<Error>) {
     let error = tokio::select! {

@@ -22,7 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use super::{Addresses, Error};
 use crate::actors::OPENINGS;
 
-/// The open data folder.
+/// The open data directory.
 pub(super) struct Store {
     pub engine: Arc<dyn storage::Engine>,
     pub identity: storage::Identity,

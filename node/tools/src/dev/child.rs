@@ -1,5 +1,5 @@
 //! One server process: started with a pipe whose end stops it, killed by a real SIGKILL, waited for.
-//! Owns the process until it is reaped. Its log lines go to a file in the data folder, appended.
+//! Owns the process until it is reaped. Its log lines go to a file in the data directory, appended.
 
 use std::fs::{File, OpenOptions};
 use std::path::Path;

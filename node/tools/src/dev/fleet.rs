@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::child::{Child, Exit};
 use super::secure::CredentialFiles;
 use super::{Options, ports, ready};
-use crate::{FOLDER_REFUSED, credentials};
+use crate::{DIRECTORY_REFUSED, credentials};
 
 /// How long a node may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -192,7 +192,7 @@ impl Fleet {
                 let log = self.node(exit.id).map(|node| node.log.clone()).unwrap_or_default();
                 // Record the exit, or stopping the fleet would wait for this child.
                 self.exit(&exit);
-                let is_refused = exit.status.as_ref().is_ok_and(|status| status.code() == Some(FOLDER_REFUSED.into()));
+                let is_refused = exit.status.as_ref().is_ok_and(|status| status.code() == Some(DIRECTORY_REFUSED.into()));
                 let hint = if is_refused { "\nIf the node was removed, start fewer nodes with --nodes." } else { "" };
                 anyhow::bail!("node {} exited before the cluster was ready; last lines of {}:\n{}{hint}", exit.id, log.display(), tail(&log));
             }

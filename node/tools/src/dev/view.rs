@@ -85,10 +85,10 @@ struct Screen {
 impl Screen {
     fn new(fleet: &Fleet, home: &Home) -> anyhow::Result<Self> {
         let here = std::env::current_dir().unwrap_or_default();
-        let folder =
+        let directory =
             home.path().strip_prefix(here).map_or_else(|_| home.path().to_owned(), |below| Path::new(".").join(below));
         let kept =
-            if home.is_kept() { format!("data kept in {}", folder.display()) } else { "data not kept".to_owned() };
+            if home.is_kept() { format!("data kept in {}", directory.display()) } else { "data not kept".to_owned() };
         let seconds = fleet.started().elapsed().as_secs_f64();
         let headline = format!("flotilla {} dev cluster, ready in {seconds:.1} s, {kept}", env!("CARGO_PKG_VERSION"));
         Ok(Self {
@@ -239,7 +239,7 @@ impl Screen {
                     member.amqp.clone(),
                     member.admin.clone(),
                     node.filter(|_| up).map_or_else(|| "-".to_owned(), |node| node.leads.to_string()),
-                    bytes(folder_bytes(&self.home.join(format!("node-{id}")))),
+                    bytes(directory_bytes(&self.home.join(format!("node-{id}")))),
                     member.pid.to_string(),
                 ]
             })
@@ -287,10 +287,10 @@ fn suggestions(member: &Member, credentials: Option<&CredentialFiles>) -> String
     text
 }
 
-/// Total size of the files in a folder and in its direct subfolders.
-fn folder_bytes(folder: &Path) -> u64 {
+/// Total size of the files in a directory and in its direct subfolders.
+fn directory_bytes(directory: &Path) -> u64 {
     let size = |entry: std::fs::DirEntry| {
-        entry.metadata().map_or(0, |meta| if meta.is_dir() { folder_bytes(&entry.path()) } else { meta.len() })
+        entry.metadata().map_or(0, |meta| if meta.is_dir() { directory_bytes(&entry.path()) } else { meta.len() })
     };
-    std::fs::read_dir(folder).map_or(0, |entries| entries.flatten().map(size).sum())
+    std::fs::read_dir(directory).map_or(0, |entries| entries.flatten().map(size).sum())
 }

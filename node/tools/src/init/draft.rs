@@ -72,7 +72,7 @@ impl Draft {
         self.rename("tls.names", &like.security.names, &old_hosts, host);
         self.rename("admin.hosts", &like.node.admin_hosts, &old_hosts, host);
 
-        if matches!(like.archive.to, Some(ArchivePlace::Folder(_))) {
+        if matches!(like.archive.to, Some(ArchivePlace::Directory(_))) {
             self.values.retain(|key, _| !key.starts_with("archive."));
             self.warnings.push("the `archive` settings were not copied, because archive.to is a directory".to_owned());
         }

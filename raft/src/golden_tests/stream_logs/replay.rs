@@ -37,7 +37,7 @@ pub(super) struct Coverage {
 pub(super) struct Log<'a> {
     golden: &'a mut Golden,
     coverage: &'a mut Coverage,
-    /// Stands at the level of the log's folder.
+    /// Stands at the level of the log's directory.
     gate: Gate,
     machine: Machine,
     /// The id of each record, by offset.

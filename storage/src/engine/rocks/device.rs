@@ -10,13 +10,13 @@ use crate::Error;
 /// With a larger read-ahead, each read of old records delays commits by milliseconds. Linux's default is 128 KiB.
 const READ_AHEAD_MAX: u64 = 1 << 20;
 
-/// Creates a folder and its missing parents, closed to other users, and syncs their directory entries.
-/// A folder that exists keeps its mode.
-pub(super) fn make_folder(path: &Path) -> io::Result<()> {
-    let made: Vec<&Path> = path.ancestors().take_while(|folder| !folder.exists()).collect();
+/// Creates a directory and its missing parents, closed to other users, and syncs their directory entries.
+/// A directory that exists keeps its mode.
+pub(super) fn make_directory(path: &Path) -> io::Result<()> {
+    let made: Vec<&Path> = path.ancestors().take_while(|directory| !directory.exists()).collect();
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    for folder in made.into_iter().filter(|folder| !folder.as_os_str().is_empty()) {
-        let above = folder.parent().filter(|above| !above.as_os_str().is_empty());
+    for directory in made.into_iter().filter(|directory| !directory.as_os_str().is_empty()) {
+        let above = directory.parent().filter(|above| !above.as_os_str().is_empty());
         File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;
     }
     Ok(())
@@ -79,7 +79,7 @@ fn failed(path: &Path, error: &io::Error) -> Error {
     Error::Io(format!("{}: {error}", path.display()))
 }
 
-/// Whether the file system of this folder takes O_DIRECT (tmpfs and some overlays do not).
+/// Whether the file system of this directory takes O_DIRECT (tmpfs and some overlays do not).
 pub(super) fn takes_direct_io(path: &Path) -> bool {
     let probe = path.join("DIRECT_IO_PROBE");
     let flags = rustix::fs::OFlags::DIRECT.bits() as i32;
@@ -108,12 +108,12 @@ pub(super) fn warn_of_read_ahead(path: &Path) {
     }
 }
 
-/// The sysfs path and the value, in bytes, of the read-ahead of the folder's device. `None` without a block device, as
-/// on tmpfs.
+/// The sysfs path and the value, in bytes, of the read-ahead of the directory's device. `None` without a block device,
+/// as on tmpfs.
 fn read_ahead(path: &Path) -> Option<(String, u64)> {
     let device = fs::metadata(path).ok()?.dev();
     let device = format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
-    // A disk partition has no queue of its own; its disk is the parent folder.
+    // A disk partition has no queue of its own; its disk is the parent directory.
     ["queue", "../queue"].iter().find_map(|queue| {
         let setting = fs::canonicalize(format!("{device}/{queue}/read_ahead_kb")).ok()?;
         let kib: u64 = fs::read_to_string(&setting).ok()?.trim().parse().ok()?;

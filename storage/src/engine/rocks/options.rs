@@ -238,8 +238,8 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods, reason = "waits for a thread in real time")]
     fn many_deleted_ranges_are_flushed() {
-        let folder = tempfile::tempdir().unwrap();
-        let engine = RocksEngine::open(folder.path(), RocksOptions::default()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
         let key = |group| keys::log_from(GroupId(group), 0);
         let delete = |group: u32| Op::DeleteRange { table: Table::Log, from: key(2 * group), to: key(2 * group + 1) };
         let files =
@@ -253,7 +253,7 @@ mod tests {
             std::thread::sleep(std::time::Duration::from_millis(5));
         }
         drop(engine);
-        assert!(wait_closed(folder.path(), std::time::Duration::from_secs(30)));
+        assert!(wait_closed(directory.path(), std::time::Duration::from_secs(30)));
     }
 
     /// The prebuilt RocksDB of a development build compresses by default, with codecs that a release build lacks.
@@ -278,8 +278,8 @@ mod tests {
 
     #[test]
     fn a_row_that_is_not_there_does_not_cost_its_neighbour() {
-        let folder = tempfile::tempdir().unwrap();
-        let engine = RocksEngine::open(folder.path(), RocksOptions::default()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
         let key = |group| keys::meta(RowKind::Snapshot, GroupId(group), &[]);
         let put =
             |group, bytes| Op::Put { table: Table::Meta, key: key(group), parts: vec![Bytes::from(vec![7; bytes])] };
@@ -297,6 +297,6 @@ mod tests {
         assert!(perf.metric(PerfMetric::BlockReadByte) > read, "bytes that are read are counted");
         set_perf_stats(PerfStatsLevel::Disable);
         drop(engine);
-        assert!(wait_closed(folder.path(), std::time::Duration::from_secs(30)));
+        assert!(wait_closed(directory.path(), std::time::Duration::from_secs(30)));
     }
 }

@@ -1,5 +1,5 @@
-//! The file `SYNCED` holds the last synced sequence number, and is the folder's lock. RocksDB treats a damaged record
-//! in its write-ahead log as a torn tail and drops all that follows; this number reveals the loss.
+//! The file `SYNCED` holds the last synced sequence number, and is the directory's lock. RocksDB treats a damaged
+//! record in its write-ahead log as a torn tail and drops all that follows; this number reveals the loss.
 //! Invariant: the number never exceeds what a sync has confirmed. The file itself is not synced, so the number may be
 //! lower after a power failure; after a process crash it is exact.
 
@@ -21,19 +21,19 @@ pub(super) struct Synced {
 }
 
 impl Synced {
-    /// Locks the folder until the result is dropped. RocksDB has a lock too, but moves and deletes files before taking
-    /// it.
+    /// Locks the directory until the result is dropped. RocksDB has a lock too, but moves and deletes files before
+    /// taking it.
     ///
     /// # Errors
     /// `Locked`, `Io`.
-    pub(super) fn open(folder: &Path) -> Result<Self, Error> {
-        let path = folder.join(NAME);
+    pub(super) fn open(directory: &Path) -> Result<Self, Error> {
+        let path = directory.join(NAME);
         let failed = |error: std::io::Error| Error::Io(format!("{}: {error}", path.display()));
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(&path).map_err(failed)?;
         match file.try_lock() {
             Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(Error::Locked(folder.display().to_string())),
+            Err(TryLockError::WouldBlock) => return Err(Error::Locked(directory.display().to_string())),
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
         let mut bytes = [0; BYTES];
@@ -78,9 +78,9 @@ impl Synced {
     }
 }
 
-/// Whether a process holds the folder's lock.
-pub(super) fn is_open(folder: &Path) -> bool {
-    let file = OpenOptions::new().write(true).open(folder.join(NAME));
+/// Whether a process holds the directory's lock.
+pub(super) fn is_open(directory: &Path) -> bool {
+    let file = OpenOptions::new().write(true).open(directory.join(NAME));
     file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 

@@ -56,35 +56,35 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_of_a_thread_closes_an_idle_store_and_names_the_thread() {
-        let folder = tempfile::tempdir().unwrap();
-        let engine = RocksEngine::open(folder.path(), RocksOptions::default()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
         let (writer, reader) = crate::open(engine.clone(), Options::default()).unwrap();
 
         engine.threads.spawn("storage-drill", || panic!("the thread was told to fail")).unwrap();
         assert_eq!(why_closed(&writer).await, "the thread 'storage-drill' panicked");
 
         drop((engine, writer, reader));
-        assert!(wait_closed(folder.path(), WAIT_TIMEOUT));
+        assert!(wait_closed(directory.path(), WAIT_TIMEOUT));
     }
 
     #[tokio::test]
     async fn a_panic_on_the_committers_thread_closes_the_store() {
-        let folder = tempfile::tempdir().unwrap();
-        let engine = RocksEngine::open(folder.path(), RocksOptions::default()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
         let (writer, reader) = crate::open(engine, Options::default()).unwrap();
 
         writer.put(Vec::new(), Box::new(|_| panic!("the committer was told to fail")));
         assert_eq!(why_closed(&writer).await, "the storage writer has stopped");
 
         drop((writer, reader));
-        assert!(wait_closed(folder.path(), WAIT_TIMEOUT));
+        assert!(wait_closed(directory.path(), WAIT_TIMEOUT));
     }
 
     #[tokio::test]
     async fn blocked_housekeeping_delays_neither_the_runtime_nor_reads() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let options = RocksOptions { read_threads: 1, ..RocksOptions::default() };
-        let engine = RocksEngine::open(folder.path(), options).unwrap();
+        let engine = RocksEngine::open(directory.path(), options).unwrap();
         let (release, released) = std::sync::mpsc::channel::<()>();
         let blocked = engine.run_housekeeping(Box::new(move || released.recv_timeout(WAIT_TIMEOUT).unwrap()));
 
@@ -95,9 +95,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_that_panics_costs_no_thread() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let options = RocksOptions { read_threads: 1, ..RocksOptions::default() };
-        let engine = RocksEngine::open(folder.path(), options).unwrap();
+        let engine = RocksEngine::open(directory.path(), options).unwrap();
         engine.run(Box::new(|| panic!("the read was told to fail"))).await;
 
         let (done, mut is_done) = tokio::sync::oneshot::channel();

@@ -78,7 +78,7 @@ impl Pointer {
 
 /// The files of the value log.
 pub(super) struct ValueLog {
-    folder: PathBuf,
+    directory: PathBuf,
     /// A new file begins at this size.
     file_bytes: u64,
     /// The number of the newest file at opening.
@@ -132,14 +132,14 @@ impl Appender {
 }
 
 impl ValueLog {
-    /// Opens the value log in `folder`. New values go to a new file, because the last file may have a torn end.
+    /// Opens the value log in `directory`. New values go to a new file, because the last file may have a torn end.
     ///
     /// # Errors
     /// `Io`.
-    pub(super) fn open(folder: &Path, file_bytes: u64) -> Result<Self, Error> {
-        let newest_before = file_numbers(folder, SUFFIX)?.last().copied().unwrap_or(0);
+    pub(super) fn open(directory: &Path, file_bytes: u64) -> Result<Self, Error> {
+        let newest_before = file_numbers(directory, SUFFIX)?.last().copied().unwrap_or(0);
         Ok(ValueLog {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             file_bytes,
             newest_before,
             head: Mutex::default(),
@@ -193,8 +193,8 @@ impl ValueLog {
         let number = self.tallies.lock().add_file();
         appender.number = number;
         let made = OpenOptions::new().write(true).create_new(true).open(self.path(number));
-        // Sync the folder, so that the directory entry is as durable as the values.
-        let made = made.and_then(|file| File::open(&self.folder)?.sync_all().map(|()| file));
+        // Sync the directory, so that the directory entry is as durable as the values.
+        let made = made.and_then(|file| File::open(&self.directory)?.sync_all().map(|()| file));
         appender.file = Some(made.map_err(|error| failed(number, &error))?);
         Ok(())
     }
@@ -273,7 +273,7 @@ impl ValueLog {
     }
 
     fn path(&self, number: u64) -> PathBuf {
-        self.folder.join(format!("{number:08}{SUFFIX}"))
+        self.directory.join(format!("{number:08}{SUFFIX}"))
     }
 
     /// When the newest value of a file was committed. The rewriter keeps this time when it moves values.

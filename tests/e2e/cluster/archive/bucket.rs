@@ -83,7 +83,7 @@ fn a_wrong_key_region_bucket_or_clock_is_named_and_no_secret_is_shown() {
     let late = Command::new(binary()).args(verify.split(' ')).envs(&servers.nodes[0].environment).output().unwrap();
     assert!(String::from_utf8_lossy(&late.stderr).contains("synchronize the clocks"), "{late:?}");
 
-    fs::write(desk.folder.path().join("key"), WRONG_SECRET.repeat(4)).unwrap();
+    fs::write(desk.directory.path().join("key"), WRONG_SECRET.repeat(4)).unwrap();
     refused(&servers, &verify, &["key"]);
 }
 
@@ -132,7 +132,7 @@ fn object_lock_preserves_an_archive_whose_objects_are_overwritten_and_deleted() 
     rclone(&format!("copy --s3-version-at {} {remote} recovered", before.trim())).unwrap();
     // The marker can be older than the lock period, so a recovery must not depend on it.
     fs::remove_file(target.home.path().join("recovered/flotilla-archive.txt")).unwrap();
-    let recovered = format!("recovered --key-file {}", desk.folder.path().join("key").display());
+    let recovered = format!("recovered --key-file {}", desk.directory.path().join("key").display());
     ok(&target, &format!("archive verify {recovered}"), "");
     ok(&target, &format!("archive fetch {recovered} monday"), "");
     ok(&target, "restore monday --topic ships", "");

@@ -1,4 +1,4 @@
-//! The archiver meets a folder that is missing, full or slow, and a cluster that lacks nodes.
+//! The archiver meets a directory that is missing, full or slow, and a cluster that lacks nodes.
 
 use std::fs;
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use harness::program::Program;
 use harness::{Servers, binary, feed, http};
 
-use super::{Desk, Folder, KEY, Store, await_finding, files, json, refused};
+use super::{Desk, Directory, KEY, Store, await_finding, files, json, refused};
 use crate::backup::{ok, page, records, run, started};
 use crate::{READY_WITHIN, together, within};
 
@@ -29,9 +29,9 @@ int fsync(int fd) {
 }"#;
 
 #[test]
-fn a_folder_that_is_missing_full_or_slow_stops_neither_clients_nor_retention() {
+fn a_directory_that_is_missing_full_or_slow_stops_neither_clients_nor_retention() {
     let _room = together();
-    let mut store = Folder::new();
+    let mut store = Directory::new();
     let desk = Desk::new(&store);
     let mut source = desk.servers(1);
     let [library, slow, full] = ["disk.so", "slow", "full"].map(|name| source.home.path().join(name));
@@ -84,10 +84,10 @@ fn a_folder_that_is_missing_full_or_slow_stops_neither_clients_nor_retention() {
 #[test]
 fn a_partial_point_is_fetched_only_on_demand_and_prunes_nothing_and_a_dead_archiver_is_found() {
     let _room = together();
-    let store = Folder::new();
+    let store = Directory::new();
     let desk = Desk::new(&store);
     let mut source = Servers::new(3, &[]);
-    let key_file = desk.folder.path().join("key").display().to_string();
+    let key_file = desk.directory.path().join("key").display().to_string();
     let place = [("FLOTILLA__ARCHIVE__TO", store.place()), ("FLOTILLA__ARCHIVE__KEY_FILE", key_file)];
     source.node(2).environment.extend(place);
     let mut source = started(source);
@@ -128,10 +128,10 @@ fn a_partial_point_is_fetched_only_on_demand_and_prunes_nothing_and_a_dead_archi
 #[test]
 fn the_next_node_archives_while_the_lowest_cannot() {
     let _room = together();
-    let store = Folder::new();
+    let store = Directory::new();
     let desk = Desk::new(&store);
     let mut source = Servers::new(3, &[&format!("archive.to={}", store.place())]);
-    let [own_key, key] = ["own", "key"].map(|name| desk.folder.path().join(name));
+    let [own_key, key] = ["own", "key"].map(|name| desk.directory.path().join(name));
     fs::write(&own_key, KEY).unwrap();
     for (node, file) in [(1, &own_key), (2, &key), (3, &key)] {
         source.node(node).environment.insert("FLOTILLA__ARCHIVE__KEY_FILE", file.display().to_string());
@@ -160,7 +160,7 @@ fn the_next_node_archives_while_the_lowest_cannot() {
 #[ignore = "test-all: slow"]
 fn a_quiet_cluster_stays_fresh_without_points_and_three_failed_intervals_are_found() {
     let _room = together();
-    let mut store = Folder::new();
+    let mut store = Directory::new();
     let desk = Desk::new(&store);
     let source = started(desk.servers(1));
     ok(&source, "archive on --every 10s", "");

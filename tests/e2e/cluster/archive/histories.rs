@@ -6,14 +6,14 @@ use std::process::Command;
 use harness::Servers;
 use serde_json::Value;
 
-use super::{Desk, Folder, json, refused};
+use super::{Desk, Directory, json, refused};
 use crate::backup::{ok, records, run, started};
 use crate::{READY_WITHIN, together, within};
 
 #[test]
 fn a_conflict_requires_a_choice_until_the_points_of_the_copy_are_removed() {
     let _room = together();
-    let store = Folder::new();
+    let store = Directory::new();
     let mut desk = Desk::new(&store);
     // The archiver then compares the histories after almost every round.
     desk.settings.push("archive.scrub_interval=1s".to_owned());

@@ -4,14 +4,14 @@ use std::fs;
 
 use harness::Servers;
 
-use super::{Desk, Folder, KEY, Store, await_finding, files, json, refused};
+use super::{Desk, Directory, KEY, Store, await_finding, files, json, refused};
 use crate::backup::{cluster_id, ok, python, started};
 use crate::{READY_WITHIN, together, within};
 
 #[test]
 fn a_missing_cut_or_changed_object_is_named_with_the_newest_intact_point_and_a_wrong_key_is_no_damage() {
     let _room = together();
-    let store = Folder::new();
+    let store = Directory::new();
     let desk = Desk::new(&store);
     let source = started(desk.servers(1));
     ok(&source, "topic create ships --partitions 1", "");
@@ -58,7 +58,7 @@ fn a_missing_cut_or_changed_object_is_named_with_the_newest_intact_point_and_a_w
 #[test]
 fn a_point_of_a_newer_format_or_with_a_path_or_huge_lengths_is_refused() {
     let _room = together();
-    let store = Folder::new();
+    let store = Directory::new();
     let place = store.place();
     let source = started(Servers::new(1, &[&format!("archive.to={place}")]));
     ok(&source, "archive on --every 1h", "");
@@ -81,7 +81,7 @@ fn a_point_of_a_newer_format_or_with_a_path_or_huge_lengths_is_refused() {
 #[test]
 fn a_restored_cluster_archives_beside_the_old_one_and_prunes_only_its_own_objects() {
     let _room = together();
-    let store = Folder::new();
+    let store = Directory::new();
     let mut desk = Desk::new(&store);
     let old = started(desk.servers(1));
     ok(&old, "archive on --every 1h", "");
@@ -124,7 +124,7 @@ fn a_restored_cluster_archives_beside_the_old_one_and_prunes_only_its_own_object
 #[test]
 fn a_requested_full_backup_depends_on_no_earlier_object() {
     let _room = together();
-    let store = Folder::new();
+    let store = Directory::new();
     let desk = Desk::new(&store);
     let source = started(desk.servers(1));
     ok(&source, "topic produce ships", "a\n");

@@ -112,12 +112,12 @@ async fn packs_without_a_point_go_after_a_day_and_foreign_files_never() {
     let old = place.generation(&[1]).await.last.unwrap();
     let mut other = place.archive.begin(&place.archive.list("cluster-2").await.unwrap());
     place.point(&mut other, 1, vec![adds(A, "a")]).await;
-    let folder = &old.generation;
+    let directory = &old.generation;
     for name in [
         format!("{old}.bak"),
-        format!("{folder}/notes.pack"),
-        format!("{folder}/a-0.pack"),
-        format!("{folder}/x/y.point"),
+        format!("{directory}/notes.pack"),
+        format!("{directory}/a-0.pack"),
+        format!("{directory}/x/y.point"),
     ] {
         place.store.put(&name, "foreign".into()).await.unwrap();
     }

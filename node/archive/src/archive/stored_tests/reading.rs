@@ -7,12 +7,12 @@ use model::command::Payload;
 use model::controller::internal::CONSUMER_OFFSETS;
 use model::controller::{Command, ControllerMachine, CreateTopics, NewTopic, Registration};
 use model::{At, GroupId, NodeId, Out, StoreId, TopicId};
-use node_base::platform::{FolderStore, ObjectStore};
+use node_base::platform::{DirectoryStore, ObjectStore};
 use raft::backup::Frame;
 
 use super::{A, B, CLUSTER, Place, adds, is_point, noise, pack_of, replaces, unconfirmed};
 use crate::archive::{Archive, ChoiceError, FetchOptions, FormatError};
-use crate::backup::{self, BackupFolder, Copied, CopiedGroup, Manifest, Sink};
+use crate::backup::{self, BackupDirectory, Copied, CopiedGroup, Manifest, Sink};
 
 const SHARD: GroupId = GroupId(1026);
 
@@ -61,10 +61,10 @@ async fn pieces_are_joined_replaced_and_never_built_on_if_unconfirmed() {
     for (point, text) in &points {
         assert_eq!(place.text(point).await, *text);
 
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let manifest =
-            place.archive.fetch(&listing, point, folder.path(), FetchOptions::default(), &|_| ()).await.unwrap();
-        let file = |group: GroupId| std::fs::read_to_string(folder.path().join(format!("{group}.frames"))).unwrap();
+            place.archive.fetch(&listing, point, directory.path(), FetchOptions::default(), &|_| ()).await.unwrap();
+        let file = |group: GroupId| std::fs::read_to_string(directory.path().join(format!("{group}.frames"))).unwrap();
         assert_eq!(format!("{} {}", file(A), file(B)), *text);
         assert_eq!(manifest.format == Manifest::FORMAT_PARTIAL, text.contains('?'));
     }
@@ -234,15 +234,15 @@ async fn damage_is_named_with_the_newest_intact_point() {
             _ => place.damage(&name, |bytes| bytes[8] ^= 2).await,
         }
         let listing = place.list().await;
-        let folder = tempfile::tempdir().unwrap();
-        let fetched = place.archive.fetch(&listing, &last, folder.path(), FetchOptions::default(), &|_| ()).await;
+        let directory = tempfile::tempdir().unwrap();
+        let fetched = place.archive.fetch(&listing, &last, directory.path(), FetchOptions::default(), &|_| ()).await;
         for result in [fetched, place.archive.verify(&listing, &last, &|_| ()).await] {
             let Err(FormatError::Damaged { object, intact, .. }) = result else { panic!("{name}: {result:?}") };
             assert_eq!((&object, intact.as_deref()), (&name, Some(&first)));
         }
-        match BackupFolder(folder.path().to_owned()).manifest() {
+        match BackupDirectory(directory.path().to_owned()).manifest() {
             Err(backup::Error::Unfinished(_)) => assert!(is_pack),
-            _ => BackupFolder::check_empty(folder.path()).unwrap(),
+            _ => BackupDirectory::check_empty(directory.path()).unwrap(),
         }
         assert_eq!(place.archive.resume(&listing, &last).await.is_ok(), is_pack && fault == 2);
     }
@@ -281,18 +281,18 @@ async fn one_topic_is_fetched_without_the_others_and_is_no_whole_backup() {
     assert!(matches!(unknown, Err(FormatError::Choice(ChoiceError::NoTopic(_)))));
     place.archive.fetch(&listing, &last, path.path(), only("a"), &|_| ()).await.unwrap();
 
-    let folder = BackupFolder(path.path().to_owned());
-    let manifest = folder.manifest().unwrap();
-    folder.verify(&Vec::from_iter(manifest.parts.iter().filter(|(group, _)| **group != B)), &|_| ()).unwrap();
+    let directory = BackupDirectory(path.path().to_owned());
+    let manifest = directory.manifest().unwrap();
+    directory.verify(&Vec::from_iter(manifest.parts.iter().filter(|(group, _)| **group != B)), &|_| ()).unwrap();
     assert_eq!((manifest.parts[&A].bytes, manifest.parts[&SHARD].bytes), (2, 1));
-    assert!(matches!(folder.verify(&Vec::from_iter(&manifest.parts), &|_| ()), Err(backup::Error::NotFetched(_))));
+    assert!(matches!(directory.verify(&Vec::from_iter(&manifest.parts), &|_| ()), Err(backup::Error::NotFetched(_))));
 }
 
 /// The files of a backup, which must be complete and intact.
 fn files_of(path: &Path) -> Vec<Vec<u8>> {
-    let folder = BackupFolder(path.to_owned());
-    let manifest = folder.manifest().unwrap();
-    folder.verify(&Vec::from_iter(&manifest.parts), &|_| ()).unwrap();
+    let directory = BackupDirectory(path.to_owned());
+    let manifest = directory.manifest().unwrap();
+    directory.verify(&Vec::from_iter(&manifest.parts), &|_| ()).unwrap();
     manifest.parts.keys().map(|group| std::fs::read(path.join(format!("{group}.frames"))).unwrap()).collect()
 }
 
@@ -303,8 +303,8 @@ async fn a_failed_fetch_continues_with_the_files_that_are_intact_and_current() {
     let first = place.point(&mut chain, 1, vec![replaces(A, "1")]).await;
     place.point(&mut chain, 2, vec![replaces(B, "x"), replaces(SHARD, "s")]).await;
     let third = place.point(&mut chain, 3, vec![adds(A, "2")]).await;
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
     let options = FetchOptions::default();
     place.damage(&pack_of(&third), |bytes| bytes[8] ^= 2).await;
     place.archive.fetch(&place.list().await, &third, path, options, &|_| ()).await.unwrap_err();
@@ -319,7 +319,7 @@ async fn a_failed_fetch_continues_with_the_files_that_are_intact_and_current() {
     assert_eq!(files_of(path).join(&b' '), b"123 x t");
 
     let again = place.archive.fetch(&place.list().await, &last, path, options, &|_| ()).await;
-    assert!(matches!(again, Err(FormatError::Folder(backup::Error::NotEmpty(_)))));
+    assert!(matches!(again, Err(FormatError::Directory(backup::Error::NotEmpty(_)))));
 }
 
 #[tokio::test]
@@ -335,8 +335,8 @@ async fn a_fetch_keeps_nothing_of_a_later_point_or_another_generation_and_spares
     let listing = place.list().await;
 
     for (point, text) in [(earlier, "1"), (other, "other")] {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
         place.archive.fetch(&listing, &damaged, path, FetchOptions::default(), &|_| ()).await.unwrap_err();
         std::fs::write(path.join("notes.frames"), "").unwrap();
         place.archive.fetch(&listing, &point, path, FetchOptions::default(), &|_| ()).await.unwrap();
@@ -366,10 +366,11 @@ async fn a_partial_fetch_cuts_only_the_damaged_logs_after_their_last_whole_frame
             _ => place.store.delete(&pack).await.unwrap(),
         }
 
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let options = FetchOptions { cuts_damaged_logs: true, ..FetchOptions::default() };
-        let manifest = place.archive.fetch(&place.list().await, &last, folder.path(), options, &|_| ()).await.unwrap();
-        assert_eq!(files_of(folder.path()), files, "{fault}");
+        let manifest =
+            place.archive.fetch(&place.list().await, &last, directory.path(), options, &|_| ()).await.unwrap();
+        assert_eq!(files_of(directory.path()), files, "{fault}");
         assert_eq!(manifest.format, Manifest::FORMAT_PARTIAL);
         assert_eq!(Vec::from_iter(manifest.left_out.into_keys()), left_out, "{fault}");
     }
@@ -381,9 +382,9 @@ async fn a_file_that_a_killed_writer_has_left_is_no_point() {
     place.generation(&[1]).await;
     let name = place.names().await.into_iter().find(|name| is_point(name)).unwrap();
 
-    let folder = tempfile::tempdir().unwrap();
-    let store = Arc::new(FolderStore::new(folder.path()));
-    store.put(&format!("{name}{}", FolderStore::UNFINISHED), "FLOT".into()).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let store = Arc::new(DirectoryStore::new(directory.path()));
+    store.put(&format!("{name}{}", DirectoryStore::UNFINISHED), "FLOT".into()).await.unwrap();
     let listing = Archive::new(store, None).list(CLUSTER).await.unwrap();
     assert_eq!((listing.points().count(), listing.generations[0].bytes()), (0, 4));
 }

@@ -47,7 +47,7 @@ pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> an
     );
     let group = saved.topic.partitions.first().context("the topic has no partition")?.group;
     let reading = terminal::spinner("reading")?;
-    let mut log = saved.folder.replay(group)?;
+    let mut log = saved.directory.replay(group)?;
     drop(reading);
     ensure!(!log.machine().stream().is_loading(), "{} was backed up mid-restore: use another backup", old.name);
     ensure!(!log.machine().stream().has_expired(), "{} had already expired: use an earlier backup", old.name);

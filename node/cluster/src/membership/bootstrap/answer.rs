@@ -64,7 +64,7 @@ impl Bootstrap {
         self.begin(founding)
     }
 
-    /// Raises the folder's storage level before it stores the roster, since the first entry may need that level.
+    /// Raises the directory's storage level before it stores the roster, since the first entry may need that level.
     pub(super) fn begin(&self, founding: &Founding) -> Result<(), Error> {
         self.raise_storage(founding.storage)?;
         self.decide(Roster::founded(&self.me(), founding))

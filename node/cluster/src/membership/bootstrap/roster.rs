@@ -1,4 +1,4 @@
-//! The roster: to which cluster this folder belongs, and how its controller replica begins. One durable row.
+//! The roster: to which cluster this directory belongs, and how its controller replica begins. One durable row.
 use model::ReplicaId;
 use node_base::peer::directory::Member;
 use node_base::peer::messages::{Founding, Joined};
@@ -15,7 +15,7 @@ pub struct ControllerStart {
     pub founders: Option<Vec<ReplicaId>>,
 }
 
-/// What a folder remembers of its cluster.
+/// What a directory remembers of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     pub cluster: String,
@@ -52,13 +52,13 @@ impl Roster {
 }
 
 impl Bootstrap {
-    /// Remembers for good that this folder must not be used any more.
+    /// Remembers for good that this directory must not be used any more.
     pub fn condemn(&self, reason: &str) -> Result<(), storage::Error> {
         storage::identity::condemn(self.engine.as_ref(), reason)
     }
 
-    /// Records in the folder that it uses this level of `storage.version`. Older builds then reject the folder, and
-    /// this node rejects their connections.
+    /// Records in the directory that it uses this level of `storage.version`. Older builds then reject the directory,
+    /// and this node rejects their connections.
     ///
     /// # Errors
     /// The storage engine fails.
@@ -70,7 +70,7 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Stores `roster` durably. Fails if the folder has a different one.
+    /// Stores `roster` durably. Fails if the directory has a different one.
     pub(super) fn decide(&self, roster: Roster) -> Result<(), Error> {
         let mut state = self.state.lock();
         match &state.roster {

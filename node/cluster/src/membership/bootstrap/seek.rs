@@ -1,5 +1,5 @@
 //! The calling side of bootstrap: probes the seeds until this node belongs to a cluster.
-//! The founder with the lowest id decides, once all expected founders see exactly each other with empty folders.
+//! The founder with the lowest id decides, once all expected founders see exactly each other with empty directories.
 //! Any node may restart at any point, because a decision is on disk before it is announced.
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,8 +20,8 @@ use crate::Cluster;
 
 /// Between two rounds of probes.
 const ROUND: Duration = Duration::from_millis(150);
-/// The delay after a rejection. Most rejections need an operator, but a node that lost its folder is accepted as soon
-/// as its previous process counts as gone.
+/// The delay after a rejection. Most rejections need an operator, but a node that lost its directory is accepted as
+/// soon as its previous process counts as gone.
 const REFUSED_ROUND: Duration = Duration::from_secs(1);
 /// How often the members are refreshed while the controller has no leader.
 const REFRESH: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ impl Bootstrap {
     /// Waits until this node belongs to a cluster, and returns its roster.
     ///
     /// # Errors
-    /// The store failed, or the configuration contradicts the folder.
+    /// The store failed, or the configuration contradicts the directory.
     pub async fn settle(self: &Arc<Self>) -> Result<Roster, Error> {
         loop {
             let decided = self.decided.notified();

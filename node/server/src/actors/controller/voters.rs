@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_a_new_folder_is_another_member() {
+    fn a_node_with_a_new_directory_is_another_member() {
         check(&[1, 2, 1], (&[(1, 1), (2, 1), (3, 1)], &[]), (&[(1, 1), (2, 2), (3, 1)], &[]));
         check(&[1, 1, 1, 2], (&[(1, 1), (2, 1), (3, 1)], &[(4, 1)]), (&[(1, 1), (2, 1), (3, 1)], &[(4, 2)]));
     }

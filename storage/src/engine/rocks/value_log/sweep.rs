@@ -93,7 +93,7 @@ impl Sweeper {
 
     fn count(&self) -> Result<(), Error> {
         let mut tallies = BTreeMap::new();
-        for number in file_numbers(&self.log.folder, SUFFIX)? {
+        for number in file_numbers(&self.log.directory, SUFFIX)? {
             if number <= self.log.newest_before {
                 let file_bytes = self.log.path(number).metadata().map_or(0, |metadata| metadata.len());
                 tallies.insert(number, Tally { file_bytes, ..Tally::default() });

@@ -57,9 +57,9 @@ fn purge(engine: &RocksEngine, group: u32, upto: u64) {
 
 /// A store with logs 1 and 2 in the same files of 16 MiB.
 fn store() -> (tempfile::TempDir, Arc<RocksEngine>) {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let options = RocksOptions { value_log_bytes_min: 1, ..RocksOptions::default() };
-    let mut engine = RocksEngine::open(folder.path(), options).unwrap();
+    let mut engine = RocksEngine::open(directory.path(), options).unwrap();
     // Stop the reclaimer: the tests run their own sweeper.
     Arc::get_mut(&mut engine).unwrap().reclaimer.stop();
     for start in (0..3_000).step_by(100) {
@@ -67,17 +67,17 @@ fn store() -> (tempfile::TempDir, Arc<RocksEngine>) {
         engine.write(&ops, true).unwrap();
     }
     assert_eq!(files(&engine), [1, 2, 3]);
-    (folder, engine)
+    (directory, engine)
 }
 
-fn close(folder: tempfile::TempDir, engine: Arc<RocksEngine>) {
+fn close(directory: tempfile::TempDir, engine: Arc<RocksEngine>) {
     drop(engine);
-    assert!(wait_closed(folder.path(), Duration::from_secs(30)));
+    assert!(wait_closed(directory.path(), Duration::from_secs(30)));
 }
 
 #[test]
 fn a_file_goes_when_no_log_has_anything_in_it() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     purge(&engine, 1, 2_999);
     let mut sweeper = sweep(&engine);
     assert_eq!(files(&engine), [1, 2, 3], "log 2 is there");
@@ -86,13 +86,13 @@ fn a_file_goes_when_no_log_has_anything_in_it() {
     while sweeper.sweep_next().unwrap() {}
     assert_eq!(files(&engine), [2, 3]);
     assert_eq!(indexes(&engine, 2), (1_501..3_000).collect::<Vec<_>>());
-    close(folder, engine);
+    close(directory, engine);
 }
 
 /// The recreated log has low indexes again, and its values are in the newest file.
 #[test]
 fn files_of_a_log_that_is_founded_anew_go() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     let to = keys::log_end(GroupId(2));
     purge(&engine, 1, 2_999);
     let destroy = Op::DeleteRange { table: Table::Log, from: keys::log_from(GroupId(2), 0), to };
@@ -101,12 +101,12 @@ fn files_of_a_log_that_is_founded_anew_go() {
     sweep(&engine);
     assert_eq!(files(&engine), [3]);
     assert_eq!(indexes(&engine, 2), (0..10).collect::<Vec<_>>());
-    close(folder, engine);
+    close(directory, engine);
 }
 
 #[test]
 fn values_deleted_from_the_current_file_are_swept_once_it_is_full() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     purge(&engine, 1, 2_999);
     purge(&engine, 2, 2_999);
     let mut sweeper = sweep(&engine);
@@ -116,12 +116,12 @@ fn values_deleted_from_the_current_file_are_swept_once_it_is_full() {
     engine.write(&puts(3, 1_000..1_001), true).unwrap();
     while sweeper.sweep_next().unwrap() {}
     assert_eq!(engine.values.usage().unwrap().garbage, 1_600 * 8_000);
-    close(folder, engine);
+    close(directory, engine);
 }
 
 #[test]
 fn a_rewrite_waits_for_space_and_its_files_expire_before_newer_values() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     purge(&engine, 1, 2_999);
     sweep(&engine);
     rewrite(&engine, Space { spare_bytes: 16 << 20, ..SCARCE });
@@ -137,12 +137,12 @@ fn a_rewrite_waits_for_space_and_its_files_expire_before_newer_values() {
     sweep(&engine);
     assert_eq!(files(&engine), [3]);
     assert_eq!(indexes(&engine, 2), (2_200..3_010).collect::<Vec<_>>());
-    close(folder, engine);
+    close(directory, engine);
 }
 
 #[test]
 fn an_unreadable_file_stays_and_does_not_stop_the_rewrite_of_others() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     purge(&engine, 1, 2_999);
     sweep(&engine);
     let intact = std::fs::read(engine.values.path(1)).unwrap();
@@ -158,22 +158,22 @@ fn an_unreadable_file_stays_and_does_not_stop_the_rewrite_of_others() {
     while rewriter.rewrite_next(SCARCE).unwrap() {}
     assert_eq!(files(&engine), [3, 4, 5]);
     assert_eq!(indexes(&engine, 2), (0..3_000).collect::<Vec<_>>());
-    close(folder, engine);
+    close(directory, engine);
 }
 
 #[test]
 fn the_largest_entry_does_not_keep_its_memory() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     let parts = vec![Bytes::from(vec![7; 64 << 20])];
     engine.write(&[Op::Put { table: Table::Log, key: keys::log(GroupId(3), 1, 1), parts }], true).unwrap();
     assert!(engine.values.head().buffer.capacity() <= 8 << 20);
-    close(folder, engine);
+    close(directory, engine);
 }
 
 /// Reads and purges run while the rewriter moves values.
 #[test]
 fn values_stay_readable_while_they_are_moved_and_deleted_ones_stay_deleted() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     purge(&engine, 1, 2_999);
     sweep(&engine);
     std::thread::scope(|threads| {
@@ -192,12 +192,12 @@ fn values_stay_readable_while_they_are_moved_and_deleted_ones_stay_deleted() {
         assert!(upto > 3, "no read ran during the move");
     });
     assert_eq!(files(&engine)[..2], [3, 4]);
-    close(folder, engine);
+    close(directory, engine);
 }
 
 #[tokio::test]
 async fn damage_that_only_the_rewriter_reads_is_reported() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     let (writer, reader) = crate::open(engine.clone(), crate::Options::default()).unwrap();
     purge(&engine, 1, 2_999);
     sweep(&engine);
@@ -207,32 +207,32 @@ async fn damage_that_only_the_rewriter_reads_is_reported() {
     assert_eq!((0..5).filter(|_| rewriter.rewrite_next(SCARCE).is_err()).count(), 1);
     assert_eq!(reader.recheck_damage().await, [GroupId(2)]);
     drop((writer, reader));
-    close(folder, engine);
+    close(directory, engine);
 }
 
 /// The previous process ended before it swept.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "waits for a thread in real time")]
 fn files_of_an_earlier_process_are_counted() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     purge(&engine, 1, 2_999);
     purge(&engine, 2, 1_500);
     drop(engine);
-    assert!(wait_closed(folder.path(), Duration::from_secs(30)));
-    std::fs::write(folder.path().join("00000009.values"), "nothing refers to it").unwrap();
-    let engine = RocksEngine::open(folder.path(), RocksOptions::default()).unwrap();
+    assert!(wait_closed(directory.path(), Duration::from_secs(30)));
+    std::fs::write(directory.path().join("00000009.values"), "nothing refers to it").unwrap();
+    let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
     let began = Instant::now();
     while files(&engine) != [2, 3] {
         assert!(began.elapsed() < Duration::from_secs(30), "{:?}", files(&engine));
         std::thread::sleep(Duration::from_millis(1));
     }
     assert_eq!(indexes(&engine, 2), (1_501..3_000).collect::<Vec<_>>());
-    close(folder, engine);
+    close(directory, engine);
 }
 
 #[test]
 fn a_value_that_looks_like_a_pointer_is_read_back_unchanged() {
-    let (folder, engine) = store();
+    let (directory, engine) = store();
     let key = keys::log(GroupId(2), 0, 1);
     let stored = engine.db.get_cf(engine.family(Table::Log).unwrap(), &key).unwrap().unwrap();
     assert!(Pointer::parse(&stored).is_some());
@@ -240,5 +240,5 @@ fn a_value_that_looks_like_a_pointer_is_read_back_unchanged() {
     let parts = vec![stored.slice(..9), stored.slice(9..)];
     engine.write(&[Op::Put { table: Table::Log, key: key.clone(), parts }], true).unwrap();
     assert_eq!(engine.get(Table::Log, &key).unwrap(), Some(stored));
-    close(folder, engine);
+    close(directory, engine);
 }

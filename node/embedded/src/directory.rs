@@ -1,4 +1,4 @@
-//! Opens a data folder: turns the server's settings into those of an embedded node, and starts it.
+//! Opens a data directory: turns the server's settings into those of an embedded node, and starts it.
 //! Invariant: a node that other nodes know never runs without its listeners.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -23,8 +23,8 @@ const PIPES_ONLY: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(12
 /// The default size of each cache and memtable, regardless of the machine.
 const CACHE_BYTES: usize = 8 << 20;
 
-pub async fn open(folder: &Path, text: &str) -> Result<(Host, Dialer)> {
-    let settings = settings(folder, text)?;
+pub async fn open(directory: &Path, text: &str) -> Result<(Host, Dialer)> {
+    let settings = settings(directory, text)?;
     let listeners = &settings.node.listeners;
     let (net, pipes) = HostNet::new(listeners.amqp.bind.unwrap_or(PIPES_ONLY), listeners.peer.bind != NOWHERE);
     let engine = Arc::new(TunedRocks::new(settings.resources.engine));
@@ -40,8 +40,8 @@ pub async fn open(folder: &Path, text: &str) -> Result<(Host, Dialer)> {
     Ok((host, dialer))
 }
 
-fn settings(folder: &Path, text: &str) -> Result<Settings> {
-    if folder.as_os_str().is_empty() {
+fn settings(directory: &Path, text: &str) -> Result<Settings> {
+    if directory.as_os_str().is_empty() {
         return Err(Error::Invalid("the path of the data directory must not be empty".to_owned()));
     }
     let file = (!text.trim().is_empty()).then(|| ("settings".to_owned(), text.to_owned()));
@@ -53,7 +53,7 @@ fn settings(folder: &Path, text: &str) -> Result<Settings> {
     let mut settings = loaded.settings.clone();
     settings.read_secret_files().map_err(|error| Error::Invalid(error.to_string()))?;
     let config = &mut settings.node;
-    config.data = folder.to_owned();
+    config.data = directory.to_owned();
 
     let listeners = &mut config.listeners;
     let is_amqp_off = listeners.amqp.bind.is_none();
@@ -136,8 +136,8 @@ fn reject_member_without_listeners(handles: &NodeHandles) -> Result<()> {
     Ok(())
 }
 
-fn wait_closed(folder: &Path) {
-    if !Rocks::wait_closed(folder) {
-        tracing::warn!(?folder, "the data directory is still in use after the embedded node stopped");
+fn wait_closed(directory: &Path) {
+    if !Rocks::wait_closed(directory) {
+        tracing::warn!(folder = ?directory, "the data directory is still in use after the embedded node stopped");
     }
 }

@@ -1,5 +1,5 @@
-//! The folder of a backup: a file of frames for each Raft group, a manifest with their checksums, and the manifest's
-//! checksum. Invariant: that last checksum is written after all else is durable, so a folder without it is an
+//! The directory of a backup: a file of frames for each Raft group, a manifest with their checksums, and the manifest's
+//! checksum. Invariant: that last checksum is written after all else is durable, so a directory without it is an
 //! interrupted backup.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ pub(super) const SEAL: &str = "manifest.sha256";
 /// Exists while `archive fetch` has not completed the directory. It permits deleting files there, so its name must be
 /// one that no other program uses.
 pub(super) const JOURNAL: &str = "flotilla-fetch.journal";
-/// The root of a new file system has this folder, and is empty all the same.
+/// The root of a new file system has this directory, and is empty all the same.
 const LOST_AND_FOUND: &str = "lost+found";
 const BUFFER_BYTES: usize = 1 << 20;
 
@@ -139,17 +139,17 @@ impl PartWriter {
     }
 }
 
-pub struct BackupFolder(pub PathBuf);
+pub struct BackupDirectory(pub PathBuf);
 
-impl BackupFolder {
-    /// Takes an empty folder, or makes one that only its owner can read.
+impl BackupDirectory {
+    /// Takes an empty directory, or makes one that only its owner can read.
     pub fn create(path: &Path) -> Result<Self, Error> {
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(Error::at(path))?;
         Self::check_empty(path)?;
         Ok(Self(path.to_owned()))
     }
 
-    /// Passes a folder that is empty or does not exist.
+    /// Passes a directory that is empty or does not exist.
     pub fn check_empty(path: &Path) -> Result<(), Error> {
         let entries = match fs::read_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -197,9 +197,9 @@ impl BackupFolder {
         Ok(())
     }
 
-    /// Makes the names in the folder durable.
+    /// Makes the names in the directory durable.
     pub fn sync(&self) -> Result<(), Error> {
-        File::open(&self.0).and_then(|folder| folder.sync_all()).map_err(Error::at(&self.0))
+        File::open(&self.0).and_then(|directory| directory.sync_all()).map_err(Error::at(&self.0))
     }
 
     /// Reads the manifest of a complete backup.

@@ -1,4 +1,4 @@
-//! Objects as the files of a folder, which only their owner can read.
+//! Objects as the files of a directory, which only their owner can read.
 //! Invariant: writes and deletions are durable in the order of their calls.
 
 use std::fs::{self, DirBuilder, File};
@@ -22,15 +22,15 @@ static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
 /// A listing fails if it finds no further file for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub struct FolderStore {
+pub struct DirectoryStore {
     root: PathBuf,
 }
 
-impl FolderStore {
+impl DirectoryStore {
     /// Ends the name of a file until it is whole. A killed writer leaves such a file, which is listed.
     pub const UNFINISHED: &str = ".tmp";
 
-    /// The first write makes the folder.
+    /// The first write makes the directory.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into() }
     }
@@ -59,7 +59,7 @@ impl FolderStore {
     }
 }
 
-impl ObjectStore for FolderStore {
+impl ObjectStore for DirectoryStore {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> ObjectFuture<'a, ()> {
         let depth = name.split('/').count();
         self.run(name, move |path| write(path, depth, &bytes).map(Some))
@@ -96,10 +96,10 @@ impl ObjectStore for FolderStore {
         let is_nested = name.contains('/');
         self.run(name, move |path| {
             if if_present(fs::remove_file(path))?.is_some() {
-                let folder = path.parent().unwrap_or(path);
-                if_present(sync(folder))?;
+                let directory = path.parent().unwrap_or(path);
+                if_present(sync(directory))?;
                 if is_nested {
-                    let _fails_unless_empty = fs::remove_dir(folder);
+                    let _fails_unless_empty = fs::remove_dir(directory);
                 }
             }
             Ok(Some(()))
@@ -107,13 +107,13 @@ impl ObjectStore for FolderStore {
     }
 }
 
-/// `depth` folders lie above the file, the store's own included. The folder above a new one is synced too.
+/// `depth` directories lie above the file, the store's own included. The directory above a new one is synced too.
 fn write(path: &Path, depth: usize, bytes: &[u8]) -> io::Result<()> {
     let path = &std::path::absolute(path)?;
-    let new_folders = path.ancestors().skip(1).take_while(|folder| !folder.exists()).count();
+    let new_directories = path.ancestors().skip(1).take_while(|directory| !directory.exists()).count();
     DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
     let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(FolderStore::UNFINISHED);
+    unfinished.push(DirectoryStore::UNFINISHED);
 
     // An attempt that timed out may still be running beside its retry. Both write the same bytes, so neither may empty
     // the file, and either may rename it.
@@ -127,17 +127,17 @@ fn write(path: &Path, depth: usize, bytes: &[u8]) -> io::Result<()> {
     if if_present(fs::rename(&unfinished, path))?.is_none() {
         fs::metadata(path)?;
     }
-    path.ancestors().skip(1).take(depth.max(new_folders + 1)).try_for_each(sync)
+    path.ancestors().skip(1).take(depth.max(new_directories + 1)).try_for_each(sync)
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
 }
 
 /// Follows no link, and passes over what is deleted meanwhile.
-fn walk(folder: &Path, prefix: &str, has_advanced: &AtomicBool) -> io::Result<Vec<StoredObject>> {
+fn walk(directory: &Path, prefix: &str, has_advanced: &AtomicBool) -> io::Result<Vec<StoredObject>> {
     let mut objects = Vec::new();
-    let entries = if_present(fs::read_dir(folder));
+    let entries = if_present(fs::read_dir(directory));
     for entry in
         entries.map_err(|error| io::Error::new(error.kind(), format!("./{prefix}: {error}")))?.into_iter().flatten()
     {
@@ -183,7 +183,7 @@ mod tests {
         let _hanging = mount.lock();
         for _ in 0..2 * THREADS_MAX {
             let mount = mount.clone();
-            let request = FolderStore::new("unused").run("name", move |_| Ok(Some(mount.lock().clone())));
+            let request = DirectoryStore::new("unused").run("name", move |_| Ok(Some(mount.lock().clone())));
             assert!(request.now_or_never().is_none());
         }
         assert!(Arc::strong_count(&mount) <= 1 + THREADS_MAX);

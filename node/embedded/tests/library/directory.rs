@@ -1,4 +1,4 @@
-//! `open`, and what can be wrong with a folder or its settings.
+//! `open`, and what can be wrong with a directory or its settings.
 
 use std::process::Command;
 use std::time::Duration;
@@ -9,28 +9,28 @@ use node::platform::{EngineFactory, Rocks};
 use crate::suite;
 use crate::support::{MOMENT, Pool, drain, numbers, soon, text};
 
-/// Each release that has a folder of the library in tests/fixtures, with the folder's format.
+/// Each release that has a directory of the library in tests/fixtures, with the directory's format.
 const RELEASES: [(&str, u32); 3] = [("95145a06", 4), ("428b092b", 5), ("dc570727", 6)];
 const DECADE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_suite_passes_on_a_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    let flotilla = Flotilla::open(&folder).await.unwrap();
+async fn the_suite_passes_on_a_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let flotilla = Flotilla::open(&directory).await.unwrap();
     assert_eq!(suite::failures(&flotilla, 0, true).await, [""; 0]);
     flotilla.close().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_folder_is_locked_until_a_drop_or_a_close_and_keeps_its_messages() {
+async fn a_directory_is_locked_until_a_drop_or_a_close_and_keeps_its_messages() {
     let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("not/there/yet");
-    let jobs = Flotilla::open(&folder).await.unwrap().queue("jobs").await.unwrap();
+    let directory = home.path().join("not/there/yet");
+    let jobs = Flotilla::open(&directory).await.unwrap().queue("jobs").await.unwrap();
     jobs.publish_all(numbers(100)).await.unwrap();
-    assert!(matches!(Flotilla::open(&folder).await, Err(Error::Locked(_))));
+    assert!(matches!(Flotilla::open(&directory).await, Err(Error::Locked(_))));
     drop(jobs);
 
-    let flotilla = Flotilla::open(&folder).await.unwrap();
+    let flotilla = Flotilla::open(&directory).await.unwrap();
     let jobs = flotilla.queue("jobs").await.unwrap();
     assert_eq!(drain(&jobs, &numbers(100)).await, numbers(100));
 
@@ -52,21 +52,21 @@ async fn a_folder_is_locked_until_a_drop_or_a_close_and_keeps_its_messages() {
     assert_eq!(jobs.workers(1).run(async |_| Ok(())).await, Err(Error::Closed));
     assert_eq!(flotilla.close().await, Ok(()));
 
-    let again = Flotilla::open(&folder).await.unwrap();
+    let again = Flotilla::open(&directory).await.unwrap();
     assert_eq!(again.queue("jobs").await.unwrap().depth().await, Ok(0));
     assert_eq!(again.queue("next").await.unwrap().depth().await, Ok(1));
 }
 
-/// tests/fixtures/library.rs has written these folders.
+/// tests/fixtures/library.rs has written these directories.
 #[tokio::test]
-async fn folders_of_released_libraries_open_whole_and_keep_their_format() {
+async fn directories_of_released_libraries_open_whole_and_keep_their_format() {
     let package = std::env::var("CARGO_MANIFEST_DIR").expect("cargo runs the test");
     for (release, format) in RELEASES {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let archive = format!("{package}/../../tests/fixtures/{release}/library.tar.xz");
-        assert!(Command::new("tar").args(["-xJf", &archive, "-C"]).arg(folder.path()).status().unwrap().success());
+        assert!(Command::new("tar").args(["-xJf", &archive, "-C"]).arg(directory.path()).status().unwrap().success());
 
-        let flotilla = Flotilla::open(&folder).await.unwrap();
+        let flotilla = Flotilla::open(&directory).await.unwrap();
         stored_jobs_go_on(&flotilla).await;
         stored_mails_go_on(&flotilla).await;
         if format >= 6 {
@@ -75,10 +75,10 @@ async fn folders_of_released_libraries_open_whole_and_keep_their_format() {
         flotilla.close().await.unwrap();
 
         // The program can still go back to that release.
-        let engine = Rocks.open(folder.path(), &node::config::Storage::default()).unwrap();
+        let engine = Rocks.open(directory.path(), &node::config::Storage::default()).unwrap();
         assert_eq!(storage::identity::read(engine.as_ref()).unwrap().unwrap().format, format);
         drop(engine);
-        assert!(Rocks::wait_closed(folder.path()));
+        assert!(Rocks::wait_closed(directory.path()));
     }
 }
 
@@ -126,32 +126,32 @@ async fn stored_reports_go_on(flotilla: &Flotilla) {
 }
 
 #[tokio::test]
-async fn a_newer_or_damaged_folder_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
+async fn a_newer_or_damaged_directory_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
     let is_refused = async |path: &std::path::Path, word: &str| {
         let opened = Flotilla::open(path).await;
         assert!(matches!(&opened, Err(Error::Folder(why)) if why.contains(word)), "{word}: {opened:?}");
     };
-    Flotilla::open(&folder).await.unwrap().close().await.unwrap();
+    Flotilla::open(&directory).await.unwrap().close().await.unwrap();
 
-    let engine = Rocks.open(folder.path(), &node::config::Storage::default()).unwrap();
+    let engine = Rocks.open(directory.path(), &node::config::Storage::default()).unwrap();
     storage::identity::raise(engine.as_ref(), storage::identity::FORMAT + 1).unwrap();
     drop(engine);
-    assert!(Rocks::wait_closed(folder.path()));
-    is_refused(folder.path(), "newer").await;
+    assert!(Rocks::wait_closed(directory.path()));
+    is_refused(directory.path(), "newer").await;
 
-    let file = folder.path().join("db/CURRENT");
+    let file = directory.path().join("db/CURRENT");
     std::fs::write(&file, "damaged").unwrap();
-    is_refused(folder.path(), "CURRENT").await;
+    is_refused(directory.path(), "CURRENT").await;
     is_refused(&file, "CURRENT").await;
 }
 
 #[tokio::test]
 async fn a_full_disk_confirms_nothing_and_still_delivers() {
-    let folder = tempfile::tempdir().unwrap();
-    Flotilla::open(&folder).await.unwrap().queue("jobs").await.unwrap().publish("early").await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    Flotilla::open(&directory).await.unwrap().queue("jobs").await.unwrap().publish("early").await.unwrap();
 
-    let flotilla = Flotilla::open_with(&folder, "storage.disk_free_bytes_min = '1000000GiB'").await.unwrap();
+    let flotilla = Flotilla::open_with(&directory, "storage.disk_free_bytes_min = '1000000GiB'").await.unwrap();
     let jobs = flotilla.queue("jobs").await.unwrap();
     // A node looks at its disk once a second.
     let refused = soon(async {
@@ -168,9 +168,9 @@ async fn a_full_disk_confirms_nothing_and_still_delivers() {
 }
 
 #[tokio::test]
-async fn wrong_settings_are_named_before_the_folder_is_touched() {
+async fn wrong_settings_are_named_before_the_directory_is_touched() {
     let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("data");
+    let directory = home.path().join("data");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap();
     let member = format!("[listeners]\npeer = '{taken}'\nkafka = '127.0.0.1:1'\nadmin = '127.0.0.1:2'");
@@ -182,10 +182,10 @@ async fn wrong_settings_are_named_before_the_folder_is_touched() {
         (format!("seeds = ['{taken}']"), "listeners.peer"),
         (format!("seeds = ['{taken}']\n{member}"), "cluster_id"),
     ] {
-        let opened = Flotilla::open_with(&folder, &settings).await;
+        let opened = Flotilla::open_with(&directory, &settings).await;
         assert!(matches!(&opened, Err(Error::Invalid(why)) if why.contains(word)), "{settings}: {opened:?}");
     }
-    let opened = Flotilla::open_with(&folder, &format!("listeners.admin = '{taken}'")).await;
+    let opened = Flotilla::open_with(&directory, &format!("listeners.admin = '{taken}'")).await;
     assert!(matches!(&opened, Err(Error::Failed(why)) if why.contains("cannot listen")), "{opened:?}");
-    assert!(!folder.exists());
+    assert!(!directory.exists());
 }
