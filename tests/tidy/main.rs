@@ -1,4 +1,4 @@
-//! The laws of the repository as tests: budgets, imports between crates, rooms and files, the names in the root
+//! The rules of the repository as tests: budgets, imports between crates, rooms and files, the names in the root
 //! directory.
 //! Reads the tree only. A rule that is not checked here is not a rule.
 
@@ -16,10 +16,10 @@ mod tree;
 
 use tree::Tree;
 
-/// A law in words, and the function that lists its violations.
-type Law = (&'static str, fn(&Tree) -> Vec<String>);
+/// A rule in words, and the function that lists its violations.
+type Rule = (&'static str, fn(&Tree) -> Vec<String>);
 
-const LAWS: &[Law] = &[
+const RULES: &[Rule] = &[
     ("files are short and open with their purpose", budgets::files),
     ("comments end at 120 columns", budgets::comments),
     ("structs and errors are small", budgets::types),
@@ -42,12 +42,12 @@ const LAWS: &[Law] = &[
     ("every dependency is explained", arrows::explained),
 ];
 
-/// One test for all laws, because parsing the tree takes most of the time and threads cannot share the result.
+/// One test for all rules, because parsing the tree takes most of the time and threads cannot share the result.
 #[test]
-fn every_law_holds() {
+fn every_rule_holds() {
     let tree = Tree::load();
     let broken =
-        LAWS.iter().flat_map(|(law, check)| check(&tree).into_iter().map(move |line| format!("{line} ({law})")));
+        RULES.iter().flat_map(|(rule, check)| check(&tree).into_iter().map(move |line| format!("{line} ({rule})")));
     let violations: Vec<String> = broken.collect();
     assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }

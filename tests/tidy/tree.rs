@@ -1,4 +1,4 @@
-//! The repository as the laws see it: every tracked Rust file, read and parsed once.
+//! The repository as the rules see it: every tracked Rust file, read and parsed once.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -119,7 +119,7 @@ impl Tree {
 
     fn select(&self, place: &str, is_there: impl Fn(&Source) -> bool) -> Vec<&Source> {
         let found: Vec<_> = self.sources.iter().filter(|source| is_there(source) && !source.is_test()).collect();
-        assert!(!found.is_empty(), "a law would pass on nothing: {place} has no files");
+        assert!(!found.is_empty(), "a rule would pass on nothing: {place} has no files");
         found
     }
 

@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::ConfigResource;
 use node_base::Gathered;
-use node_base::config::units::Whence;
+use node_base::config::units::StartPosition;
 use node_cluster::SettingChanged;
 use node_cluster::access::{Caller, Delete, GroupName, Read};
 use node_groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset, ShownGroup};
@@ -115,7 +115,7 @@ pub async fn reset_group(
     InBody(wanted): InBody<GroupReset>,
 ) -> Result<Json<Vec<OffsetMove>>, Problem> {
     let GroupReset { position, topic, partitions, dry_run } = wanted;
-    let position = Whence::parse(&position, handles.clock().wall_ms())
+    let position = StartPosition::parse(&position, handles.clock().wall_ms())
         .map_err(|error| Problem::unprocessable(error.to_string()))?;
     let topic = topic.map(|name| topics::find(&handles, &name)).transpose()?;
     let reset = Reset { group: &group, topic: topic.as_deref(), partitions: &partitions, position, dry_run };

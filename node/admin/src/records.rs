@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::GroupId;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::access::{Caller, Read};
 use node_cluster::log::{LabelledRecord, LogState, RecordFilter, ReplicaState, Search, SearchError, Tail};
 use node_services::handles::NodeHandles;
@@ -209,9 +209,9 @@ pub async fn record(
     Ok(Json(handles.log.record(&topic, partition, offset).await?))
 }
 
-fn position(handles: &NodeHandles, text: Option<&str>, default: SeekTo) -> Result<Whence, Problem> {
-    let Some(text) = text else { return Ok(Whence::At(default)) };
-    Whence::parse(text, handles.clock().wall_ms()).map_err(|error| Problem::bad_request(error.to_string()))
+fn position(handles: &NodeHandles, text: Option<&str>, default: SeekTo) -> Result<StartPosition, Problem> {
+    let Some(text) = text else { return Ok(StartPosition::At(default)) };
+    StartPosition::parse(text, handles.clock().wall_ms()).map_err(|error| Problem::bad_request(error.to_string()))
 }
 
 impl From<LogState> for LeaderReport {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_delivery::{
     CursorConsumer, CursorFigures, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport,
 };
@@ -16,7 +16,7 @@ use node_tools::{Admin, Output, delete, get, post, segment, terminal};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::whence::{hint, understood, whence};
+use crate::start_position::{hint, start_position, understood};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -63,9 +63,9 @@ enum Verb {
         which: Which,
         /// Start position: earliest, latest, an offset, an age such as 2h, a date and time, or @ followed by a Unix
         /// time
-        #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
+        #[arg(long, value_name = "POSITION", value_parser = start_position, allow_hyphen_values = true)]
         #[arg(default_value = "earliest")]
-        from: Whence,
+        from: StartPosition,
     },
     /// Change a cursor's settings (rules)
     #[command(after_help = "Examples:
@@ -85,8 +85,8 @@ enum Verb {
         #[command(flatten)]
         which: Which,
         /// New position: earliest, latest, an offset, an age such as 2h, a date and time, or @ followed by a Unix time
-        #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
-        to: Whence,
+        #[arg(long, value_name = "POSITION", value_parser = start_position, allow_hyphen_values = true)]
+        to: StartPosition,
         /// Show the result without moving the cursor
         #[arg(long)]
         dry_run: bool,
@@ -248,8 +248,8 @@ async fn redrive(at: At<'_>, which: Which, limit: u64, dry_run: bool) -> anyhow:
     })
 }
 
-fn position(whence: Whence) -> anyhow::Result<SeekTo> {
-    Ok(whence.in_cursor()?)
+fn position(start_position: StartPosition) -> anyhow::Result<SeekTo> {
+    Ok(start_position.in_cursor()?)
 }
 
 fn shown(rules: &BTreeMap<String, String>) -> String {
@@ -367,7 +367,7 @@ async fn set(at: At<'_>, which: &Which, changes: BTreeMap<String, String>) -> an
     Ok(())
 }
 
-async fn seek(at: At<'_>, which: &Which, to: Whence, dry_run: bool) -> anyhow::Result<()> {
+async fn seek(at: At<'_>, which: &Which, to: StartPosition, dry_run: bool) -> anyhow::Result<()> {
     let moved = at.post(which, "/seek", json!({ "to": position(to)?, "dry_run": dry_run })).await;
     let moved: CursorMove = moved.map_err(|error| anyhow!("{error:#}{}", hint(to)))?;
     note(format!("{} {} to {}", if dry_run { "would move" } else { "moved" }, which.name, understood(to)));

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use model::config::share::DEAD_LETTER_TOPIC;
 use model::config::{self, GROUP_KEYS};
 use model::controller::topology::DEFAULT_VHOST;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_client::{Client, ConfigChange, ConfigEntry};
 use node_groups::{
     ConsumerGroup, GroupMember, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members,
@@ -20,7 +20,7 @@ use node_tools::{Admin, Bootstrap, Output, client_of, get, post, segment};
 use serde::{Deserialize, Serialize};
 
 use crate::cursor;
-use crate::whence::{offsets, understood, whence};
+use crate::start_position::{offsets, start_position, understood};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -110,8 +110,8 @@ struct Reset {
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
     /// New position: earliest, latest, an offset, an age such as 2h, a date and time, or @ followed by a Unix time
-    #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
-    to: Whence,
+    #[arg(long, value_name = "POSITION", value_parser = start_position, allow_hyphen_values = true)]
+    to: StartPosition,
     /// Show the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
@@ -431,7 +431,7 @@ async fn reset(client: &Client, format: Format, reset: Reset) -> anyhow::Result<
         true => client.group_admin().share_starts(&group, &topic, &all).await?,
         false => client.committed(&group, &topic, &all).await?,
     };
-    let starts = offsets(client, &topic, &partitions, Whence::At(SeekTo::Start)).await?;
+    let starts = offsets(client, &topic, &partitions, StartPosition::At(SeekTo::Start)).await?;
     let after = offsets(client, &topic, &partitions, to).await?;
     if !dry_run && is_share {
         client.group_admin().set_share_starts(&group, &topic, &after).await?;

@@ -23,11 +23,11 @@ pub mod rebalance;
 mod restore;
 mod security;
 pub mod server;
+mod start_position;
 pub mod topic;
 mod transaction;
 mod user;
 mod vhost;
-mod whence;
 
 use std::ffi::OsString;
 use std::future::Future;

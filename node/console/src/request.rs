@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use model::NodeId;
 use model::controller::Topic;
 use model::controller::topology::{DEFAULT_VHOST, Queue};
-use node_base::config::units::Whence;
+use node_base::config::units::StartPosition;
 use node_cluster::access::{AccessError, Action, Caller, Guarded, Permit, Read, RequiredAccess};
 use node_cluster::log::Tail;
 use node_cluster::{ClientReport, ClientScope, ClusterAdmin, ListenerKind, NodeReport};
@@ -116,8 +116,8 @@ impl Request {
             .map_err(|_| Failure::invalid(format!("“{text}” is not a valid number for {name}")))
     }
 
-    pub fn position(&self, name: &str) -> Result<Whence> {
-        Whence::parse(self.required(name)?, self.handles.clock().wall_ms()).map_err(Failure::invalid)
+    pub fn position(&self, name: &str) -> Result<StartPosition> {
+        StartPosition::parse(self.required(name)?, self.handles.clock().wall_ms()).map_err(Failure::invalid)
     }
 
     /// Lines of the form `name=value`.

@@ -16,7 +16,7 @@ use model::controller::topology::DEFAULT_VHOST;
 use model::limits::CURSOR_NAME_BYTES_MAX;
 use model::stream::{ConsumerView, NamedCursorView, StreamRejection};
 use node_base::PeerCallError;
-use node_base::config::units::Whence;
+use node_base::config::units::StartPosition;
 use node_base::rpc::cursors::CursorMessage;
 use node_base::rpc::requests::CursorMessages;
 use node_cluster::access::{Action, AlterConfigs, Caller, Delete, Describe, Forbidden, Permit, Read};
@@ -257,7 +257,7 @@ impl CursorAdministration {
             .await
             .map_err(|error| cursor.failed(error))?;
 
-        let checked = Whence::At(to).check_end("stream", cursor.stream.name(), page.seen.next);
+        let checked = StartPosition::At(to).check_end("stream", cursor.stream.name(), page.seen.next);
         checked.map_err(|past| CursorError::Refused(past.to_string()))?;
         Ok(CursorMove { offset: page.rest.start, unread_before: 0, unread_after: page.left })
     }

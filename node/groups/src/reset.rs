@@ -10,7 +10,7 @@ use model::coordinator::{Code, Command, Commit, Offset, Reply, Who};
 use model::limits::GROUP_ID_BYTES_MAX;
 use model::{GroupId, PartitionIndex};
 use node_base::PeerCallError;
-use node_base::config::units::{PastEnd, Whence};
+use node_base::config::units::{PastEnd, StartPosition};
 use node_base::peer::rejection::RemoteError;
 use node_base::rpc::requests::{DeleteGroup, ResetGroup};
 use node_cluster::access::{self, Caller, Delete, Forbidden, Permit, Read};
@@ -32,7 +32,7 @@ pub struct Reset<'a> {
     pub topic: Option<&'a Topic>,
     /// Only these partitions of each topic; empty for all.
     pub partitions: &'a [usize],
-    pub position: Whence,
+    pub position: StartPosition,
     pub dry_run: bool,
 }
 
@@ -174,7 +174,7 @@ impl Groups {
     }
 
     /// Fills in the new offsets, which the partitions' leaders know.
-    async fn resolve(&self, targets: &mut [Target], position: Whence) -> Result<(), NotChanged> {
+    async fn resolve(&self, targets: &mut [Target], position: StartPosition) -> Result<(), NotChanged> {
         let states = self.0.log.states(targets.iter().map(|target| target.log).collect(), position).await;
         for Target { log, moved, .. } in targets.iter_mut() {
             let Some(state) = states.get(log) else {

@@ -15,7 +15,7 @@ use model::controller::topology::DEFAULT_VHOST;
 use model::controller::{Image, NewTopic};
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
 use model::{GroupId, PartitionIndex};
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::access::{Caller, Permit};
 use node_cluster::log::{NewRecord, RecordFilter, Search};
 use node_cluster::random_topic_id;
@@ -224,7 +224,8 @@ async fn read_records(handles: NodeHandles, group: GroupId) -> Result<Vec<usize>
     let image = handles.image();
     let (topic, index) = image.partition_of_group(group).ok_or("the partition is unknown")?;
     let topic = Permit::node(topic.clone());
-    let search = Search::new(topic, Some(index.0 as usize), Whence::At(SeekTo::Start), RecordFilter::default(), "");
+    let search =
+        Search::new(topic, Some(index.0 as usize), StartPosition::At(SeekTo::Start), RecordFilter::default(), "");
     let mut search = search.map_err(text)?;
 
     let mut writes = Vec::new();

@@ -15,7 +15,7 @@ use super::error::{SettingError, SizeError};
 
 pub use duration::{duration_in_words, parse_duration, rounded_duration, show_duration};
 pub use model::units::rounded_bytes;
-pub use position::{NegativeOffset, PastEnd, SeekTo, Whence};
+pub use position::{NegativeOffset, PastEnd, SeekTo, StartPosition};
 pub use quantity::{QuantityError, Unit, kafka_setting, show_quota};
 pub use time::{SECONDS, TimeError, parse_time, since_1970};
 

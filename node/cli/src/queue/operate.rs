@@ -4,14 +4,14 @@ use std::fmt::Write;
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_queues::{EntryForm, EntryPage, MessageReport, PeekState, QueueChange, QueueCounts, Redriven, Trimmed};
 use node_tools::output::{Format, bytes, counted, escape, escapes_bodies, note, print, table, time, write};
 use node_tools::{get, post, segment};
 use serde_json::json;
 
 use super::{At, entries, kind_name, report};
-use crate::whence::{hint, understood, whence};
+use crate::start_position::{hint, start_position, understood};
 
 #[derive(Debug, Args)]
 pub struct Peek {
@@ -51,8 +51,8 @@ pub struct Seek {
     /// Queue name
     name: String,
     /// New position: earliest, latest, an offset, an age such as 2h, a date and time, or @ followed by a Unix time
-    #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
-    to: Whence,
+    #[arg(long, value_name = "POSITION", value_parser = start_position, allow_hyphen_values = true)]
+    to: StartPosition,
 }
 
 fn path(name: &str, verb: &str) -> String {

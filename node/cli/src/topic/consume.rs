@@ -7,7 +7,7 @@ mod reader;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_client::{Client, Member, Offsets};
 use node_tools::output::{Format, list, warn};
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,7 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::decoding::RecordDecoder;
 use self::printer::{Layout, Printer};
 use self::reader::Reader;
-use crate::whence::{offsets, understood, whence};
+use crate::start_position::{offsets, start_position, understood};
 
 /// Options of `topic consume`.
 #[derive(Debug, Args)]
@@ -37,14 +37,14 @@ pub struct Consume {
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
     /// Start position: beginning (the default), end, an offset, an age such as 2h, or a date and time
-    #[arg(long, short, alias = "offset", value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
-    pub(super) start: Option<Whence>,
+    #[arg(long, short, alias = "offset", value_name = "POSITION", value_parser = start_position, allow_hyphen_values = true)]
+    pub(super) start: Option<StartPosition>,
     /// Start with the last N records of each partition
     #[arg(long, value_name = "N")]
     last: Option<u32>,
     /// Stop before this offset or time
-    #[arg(long, value_name = "POSITION", value_parser = whence, allow_hyphen_values = true)]
-    pub(super) until: Option<Whence>,
+    #[arg(long, value_name = "POSITION", value_parser = start_position, allow_hyphen_values = true)]
+    pub(super) until: Option<StartPosition>,
     /// Stop after this many records
     #[arg(long, short = 'n', short_alias = 'c')]
     count: Option<u64>,
@@ -66,16 +66,16 @@ pub async fn run(client: Client, format: Format, options: Consume) -> anyhow::Re
     let printer = Printer::new(topic, format, &options.layout)?;
     let start = match (options.start, options.last) {
         (Some(_), Some(_)) => bail!("--last and --start both set the start position: use only one"),
-        (start, last) => start.or(last.map(Whence::Last)).unwrap_or(Whence::At(SeekTo::Start)),
+        (start, last) => start.or(last.map(StartPosition::Last)).unwrap_or(StartPosition::At(SeekTo::Start)),
     };
     for (word, position) in [("from", Some(start)), ("until", options.until)] {
-        if let Some(time @ Whence::At(SeekTo::TimeMs(_))) = position {
+        if let Some(time @ StartPosition::At(SeekTo::TimeMs(_))) = position {
             eprintln!("{word} {}", understood(time));
         }
     }
     let partitions = client.chosen_partitions(topic, &options.partition, false).await?;
     let positions = offsets(&client, topic, &partitions, start).await?;
-    let ends = match options.until.or(options.exit.then_some(Whence::At(SeekTo::End))) {
+    let ends = match options.until.or(options.exit.then_some(StartPosition::At(SeekTo::End))) {
         Some(until) => Some(offsets(&client, topic, &partitions, until).await?),
         None => None,
     };

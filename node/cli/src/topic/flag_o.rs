@@ -5,18 +5,18 @@ use std::ffi::OsStr;
 
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
-use node_base::config::units::Whence;
+use node_base::config::units::StartPosition;
 use node_tools::output::Format;
 
-use crate::whence::whence;
+use crate::start_position::start_position;
 
 /// One value of `-o`.
 #[derive(Clone, Copy, Debug)]
 pub enum Value {
     Format(Format),
-    Start(Whence),
+    Start(StartPosition),
     /// kcat's `e@`.
-    Until(Whence),
+    Until(StartPosition),
 }
 
 #[derive(Clone)]
@@ -38,7 +38,10 @@ impl TypedValueParser for Parser {
 }
 
 fn position(text: &str) -> Result<Value, String> {
-    let position =
-        if text.starts_with("e@") { whence(&text[1..]).map(Value::Until) } else { whence(text).map(Value::Start) };
+    let position = if text.starts_with("e@") {
+        start_position(&text[1..]).map(Value::Until)
+    } else {
+        start_position(text).map(Value::Start)
+    };
     position.map_err(|why| format!("the value is not table, json or a valid position: {why}"))
 }

@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use model::GroupId;
 use model::controller::Topic;
 use node_base::PeerCallError;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_base::rpc::tools::{LabelledRecord, LogState, RecordFilter, Scan};
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -65,7 +65,7 @@ impl Log {
         let mut offsets = read_token(place)?;
         offsets.resize(logs.len(), i64::MAX);
 
-        let states = self.states(logs.clone(), Whence::At(SeekTo::End)).await;
+        let states = self.states(logs.clone(), StartPosition::At(SeekTo::End)).await;
         let until = Instant::now() + READ_TIME;
         let mut reads = Vec::new();
         for (log, offset) in logs.iter().zip(&offsets) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::controller::Topic;
 use model::record::BatchKind;
 use node_base::PeerCallError;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_base::message::view;
 use node_base::peer::rejection::RemoteError;
 use node_base::rpc::requests;
@@ -55,7 +55,7 @@ pub struct Search {
     topic: Permit<Read, Arc<Topic>>,
     partitions: Range<usize>,
     /// Where the search begins in each partition.
-    from: Whence,
+    from: StartPosition,
     filter: RecordFilter,
     /// The partition that is searched next.
     partition: usize,
@@ -70,7 +70,7 @@ impl Search {
     pub fn new(
         topic: Permit<Read, Arc<Topic>>,
         partition: Option<usize>,
-        from: Whence,
+        from: StartPosition,
         filter: RecordFilter,
         token: &str,
     ) -> Result<Self, SearchError> {
@@ -137,9 +137,9 @@ impl Search {
         let group = self.topic.partitions[self.partition].group;
         let from = match (self.offset, self.from) {
             (Some(offset), _) => SeekTo::Offset(offset),
-            (None, Whence::At(position)) => position,
-            (None, Whence::Last(last)) => {
-                SeekTo::Offset(log.state(group, Whence::At(SeekTo::End)).await?.end - i64::from(last))
+            (None, StartPosition::At(position)) => position,
+            (None, StartPosition::Last(last)) => {
+                SeekTo::Offset(log.state(group, StartPosition::At(SeekTo::End)).await?.end - i64::from(last))
             }
         };
         Ok(Scan { log: group, from, filter: self.filter.clone(), count, in_detail: false })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use model::{GroupId, NodeId, ReplicaId};
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_base::peer::rejection::RemoteError;
 use node_base::router::LocalPartition;
 use node_base::rpc::requests::Logs;
@@ -21,14 +21,14 @@ const LOGS_MAX: usize = 2_000;
 
 impl Log {
     /// The state of one log, with the offset of `position`.
-    pub async fn state(&self, log: GroupId, position: Whence) -> Result<LogState, PeerCallError> {
+    pub async fn state(&self, log: GroupId, position: StartPosition) -> Result<LogState, PeerCallError> {
         let leader = self.leader(log).node.ok_or(PeerCallError::NoLeader)?;
         let mut states = self.states_from(leader, vec![log], position).await?;
         Ok(states.pop().ok_or(RemoteError::NotLeader)?)
     }
 
     /// Like [`Self::state`], for those of `logs` whose leader answers.
-    pub async fn states(&self, logs: Vec<GroupId>, position: Whence) -> BTreeMap<GroupId, LogState> {
+    pub async fn states(&self, logs: Vec<GroupId>, position: StartPosition) -> BTreeMap<GroupId, LogState> {
         let mut by_leader = BTreeMap::<NodeId, Vec<GroupId>>::new();
         for log in logs {
             if let Some(leader) = self.leader(log).node {
@@ -51,11 +51,11 @@ impl Log {
         &self,
         leader: NodeId,
         logs: Vec<GroupId>,
-        position: Whence,
+        position: StartPosition,
     ) -> Result<Vec<LogState>, PeerCallError> {
         match position {
-            Whence::At(position) => self.call_node(leader, Logs { logs, position }).await,
-            Whence::Last(count) => {
+            StartPosition::At(position) => self.call_node(leader, Logs { logs, position }).await,
+            StartPosition::Last(count) => {
                 let mut states = self.call_node(leader, Logs { logs, position: SeekTo::End }).await?;
                 for state in &mut states {
                     state.offset = (state.offset - i64::from(count)).max(state.start);

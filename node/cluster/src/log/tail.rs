@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use model::GroupId;
 use model::controller::Topic;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_base::rpc::tools::{LabelledRecord, LogState, RecordFilter, Scan};
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -54,7 +54,7 @@ impl Log {
     /// The newest records that `tail` has not seen, newest first; those that do not fit one response are skipped.
     /// A log whose leader does not answer, or whose turn comes too late, is left for the next call.
     pub async fn newest(&self, tail: &mut Tail) -> Vec<LabelledRecord> {
-        let states = self.states(tail.logs.clone(), Whence::At(SeekTo::End)).await;
+        let states = self.states(tail.logs.clone(), StartPosition::At(SeekTo::End)).await;
         let until = Instant::now() + READ_TIME;
         let mut reads = Vec::new();
         for (log, seen) in tail.logs.iter().zip(&mut tail.seen) {

@@ -1,7 +1,7 @@
 //! Resets, rebalances and deletes consumer groups.
 
 use maud::html;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::access::{Delete, GroupName, Read};
 use node_groups::Reset;
 
@@ -61,7 +61,7 @@ async fn reset(request: &Request) -> Result<Step> {
     };
     Ok(Step::Warning(html! {
         // A time ago must not move on while the plan is read.
-        @if let Whence::At(SeekTo::TimeMs(ms @ 0..)) = position { (hidden("position", &format!("@{ms}"))) }
+        @if let StartPosition::At(SeekTo::TimeMs(ms @ 0..)) = position { (hidden("position", &format!("@{ms}"))) }
         p { "Sets the offsets of " (partitions) ". Consumers will start reading at the new offsets." }
         (table(&["Partition", "#Current offset", "#New offset"], "", rows))
     }))

@@ -8,7 +8,7 @@ use model::controller::security::Resource;
 use model::controller::topology::TopologyChange;
 use model::controller::{NewTopic, TopologyCommand};
 use model::exchange::Binding;
-use node_base::config::units::{SeekTo, Whence, kafka_setting};
+use node_base::config::units::{SeekTo, StartPosition, kafka_setting};
 use node_cluster::access::{Configure, Delete, Run};
 use node_cluster::{RAISE_REPLICAS, random_topic_id};
 use node_queues::{ArgumentsOf, BindingReport, DestinationKind, ExchangeDeclaration, QueueDeclaration, Values};
@@ -129,7 +129,7 @@ async fn delete_topic(request: &Request) -> Result<Step> {
     let topic = request.authorize(Delete, request.topic()?)?;
     if !request.is_confirmed() {
         let logs = topic.partitions.iter().map(|placed| placed.group).collect();
-        let states = request.handles.log.states(logs, Whence::At(SeekTo::End)).await;
+        let states = request.handles.log.states(logs, StartPosition::At(SeekTo::End)).await;
         let offsets = states.values().map(|state| state.end.abs_diff(state.start)).sum();
         return Ok(Step::Warning(html! {
             p { "Deletes " (counted(topic.partitions.len() as u64, "partition")) " and all records permanently." }

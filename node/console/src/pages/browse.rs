@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use model::controller::Topic;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::access::{Permit, Read};
 use node_cluster::log::{BrowseDirection, FOLLOWED_MAX, RecordFilter, Search};
 use node_queues::EntryQuery;
@@ -101,7 +101,8 @@ pub fn turn(request: &Request) -> Option<(BrowseDirection, &str)> {
 
 /// One step of a search. Its last row fetches the next step: at once, or on a click when a page of records is full.
 async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
-    let from = if request.given("from").is_some() { request.position("from")? } else { Whence::At(SeekTo::Start) };
+    let from =
+        if request.given("from").is_some() { request.position("from")? } else { StartPosition::At(SeekTo::Start) };
     let [key, header, value] = ["key", "header", "value"].map(|name| request.text(name).to_owned());
     let filter = RecordFilter { key, header, value };
     let mut search = Search::new(topic.clone(), request.number("partition")?, from, filter, request.text("resume"))?;

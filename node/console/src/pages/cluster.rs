@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use model::controller::{Operation, OperationKind, OperationState};
 use model::{GroupId, NodeId};
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::log::LogState;
 
 use crate::failure::Result;
@@ -53,7 +53,7 @@ pub async fn rafts(request: &Request) -> Result<Page> {
     if !needs_all {
         logs = listing.page(logs, |log| keys(log, None));
     }
-    let states = request.handles.log.states(logs.clone(), Whence::At(SeekTo::End)).await;
+    let states = request.handles.log.states(logs.clone(), StartPosition::At(SeekTo::End)).await;
     if needs_all {
         logs = listing.page(logs, |log| keys(log, states.get(log)));
     }

@@ -8,7 +8,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use maud::{Markup, html};
 use model::controller::Topic;
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::access::{Permit, Read};
 use node_cluster::log::{LabelledRecord, RecordView, Uncommitted};
 use node_decode::DecodeError;
@@ -36,7 +36,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     let (index, LabelledRecord { view: mut record, transaction }) = find(request, &topic).await?;
     let (value, state) = tokio::join!(
         request.handles.log.value(&topic, index, record.offset, 0, SHOWN_BYTES),
-        request.handles.log.state(topic.partitions[index].group, Whence::At(SeekTo::End)),
+        request.handles.log.state(topic.partitions[index].group, StartPosition::At(SeekTo::End)),
     );
     let mut decoder = RecordDecoder::default();
     let decoded = Box::pin(decoder.record(request, &topic, &record)).await.unwrap_or_default();

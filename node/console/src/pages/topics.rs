@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use model::GroupId;
 use model::controller::{Partition, Source, Topic};
-use node_base::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::log::LogState;
 use node_groups::ConsumerGroup;
 use node_services::monitor::{ChartTarget, ConsumerStatus, Lag};
@@ -39,8 +39,10 @@ pub async fn list(request: &Request) -> Result<Page> {
         topics = listing.page(topics, |topic| keys(topic, &States::new()));
     }
     let logs = topics.iter().flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
-    let (states, groups) =
-        tokio::join!(request.handles.log.states(logs, Whence::At(SeekTo::End)), request.handles.groups.gather_groups());
+    let (states, groups) = tokio::join!(
+        request.handles.log.states(logs, StartPosition::At(SeekTo::End)),
+        request.handles.groups.gather_groups()
+    );
     if needs_all {
         topics = listing.page(topics, |topic| keys(topic, &states));
     }
@@ -166,7 +168,7 @@ fn readers<'a>(groups: &'a [ConsumerGroup], topic: &Topic) -> Vec<(&'a str, Lag)
 
 async fn partitions(request: &Request, topic: &Topic) -> Markup {
     let logs = topic.partitions.iter().map(|placed| placed.group).collect();
-    let states = request.handles.log.states(logs, Whence::At(SeekTo::End)).await;
+    let states = request.handles.log.states(logs, StartPosition::At(SeekTo::End)).await;
     let mut listing = Listing::new(request, "page", ["Partition", "Leader", "=Replicas", "#Start", "#End", "#Size"]);
     let partitions = listing.page(topic.partitions.iter().enumerate(), |(index, placed)| {
         let state = states.get(&placed.group);

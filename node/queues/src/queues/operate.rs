@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use model::controller::topology::Queue;
 use node_base::PeerCallError;
-use node_base::config::units::{PastEnd, Whence};
+use node_base::config::units::{PastEnd, StartPosition};
 use node_base::rpc::queues::{Request, Response, SeekTo};
 use node_cluster::access::{Permit, Read};
 use node_cluster::log::LogState;
@@ -48,7 +48,7 @@ impl Queues {
     /// Checks a seek, and returns the queue's log with the offset that the cursor would move to.
     pub async fn plan_seek(&self, queue: &Queue, to: SeekTo) -> Result<LogState, NotSought> {
         require_cursor(queue)?;
-        let position = Whence::At(to);
+        let position = StartPosition::At(to);
         let log = self.0.log.state(queue.partition_group, position).await?;
         position.check_end("queue", &queue.name, log.end)?;
         Ok(log)

@@ -25,7 +25,7 @@ pub enum SeekTo {
 
 /// A position as people type it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whence {
+pub enum StartPosition {
     At(SeekTo),
     /// This many records before the end of each partition.
     Last(u32),
@@ -50,7 +50,7 @@ pub enum NegativeOffset {
     Cursor,
 }
 
-impl Whence {
+impl StartPosition {
     /// Reads a position; the error says what is expected.
     pub fn parse(text: &str, now_ms: i64) -> Result<Self, TimeError> {
         let text = text.trim();
@@ -102,24 +102,24 @@ mod tests {
     /// 2023-11-14T22:13:20Z.
     const NOW: i64 = 1_700_000_000_000;
 
-    fn at(ms: i64) -> Whence {
-        Whence::At(SeekTo::TimeMs(ms))
+    fn at(ms: i64) -> StartPosition {
+        StartPosition::At(SeekTo::TimeMs(ms))
     }
 
     #[test]
     fn the_usual_forms_are_taken() {
         for (forms, meaning) in [
-            ("earliest|beginning|EARLIEST", Whence::At(SeekTo::Start)),
-            ("latest|end", Whence::At(SeekTo::End)),
-            ("9000000000", Whence::At(SeekTo::Offset(9_000_000_000))),
-            ("-5|last 5|last:5", Whence::Last(5)),
+            ("earliest|beginning|EARLIEST", StartPosition::At(SeekTo::Start)),
+            ("latest|end", StartPosition::At(SeekTo::End)),
+            ("9000000000", StartPosition::At(SeekTo::Offset(9_000_000_000))),
+            ("-5|last 5|last:5", StartPosition::Last(5)),
             ("now|@1700000000000|@1700000000|s@1700000000000", at(NOW)),
             ("2023-11-14T22:13:20Z|2023-11-14 22:13:20|2023-11-14 22:13:20 UTC|2023-11-14 17:13:20 -0500", at(NOW)),
             ("2023-11-14|2023-11-14 00:00", at(1_699_920_000_000)),
             ("2h|2 hours|2 hours ago|-2h|last 2h|1h60m", at(NOW - 7_200_000)),
             ("@0", at(0)),
         ] {
-            forms.split('|').for_each(|form| assert_eq!(Whence::parse(form, NOW).ok(), Some(meaning), "{form}"));
+            forms.split('|').for_each(|form| assert_eq!(StartPosition::parse(form, NOW).ok(), Some(meaning), "{form}"));
         }
     }
 
@@ -127,7 +127,7 @@ mod tests {
     fn forms_with_two_meanings_are_refused() {
         let forms = "|soon|last|@x|@1700000000000000|01/02/2024|12:00|12:00:00|1 month|1,000|2023-02-30\
             |2023-11-14 12:00 CST|2023-11-14 10:00 PM|2023-11-14T12:00Z local|2023-10-29 02:30 Europe/Berlin";
-        forms.split('|').for_each(|form| assert!(Whence::parse(form, NOW).is_err(), "{form}"));
+        forms.split('|').for_each(|form| assert!(StartPosition::parse(form, NOW).is_err(), "{form}"));
     }
 
     #[test]
@@ -138,7 +138,7 @@ mod tests {
             let offset = jiff::tz::Offset::from_seconds(rng.random_range(-48..56) * 900).unwrap();
             for text in [time.display_with_offset(offset).to_string(), format!("{} {offset}", offset.to_datetime(time))]
             {
-                assert_eq!(Whence::parse(&text, NOW).ok(), Some(at(time.as_millisecond())), "{text}");
+                assert_eq!(StartPosition::parse(&text, NOW).ok(), Some(at(time.as_millisecond())), "{text}");
             }
         }
     }
