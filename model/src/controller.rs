@@ -1,11 +1,46 @@
-//! The state machine of the cluster's metadata: nodes, topics, placement, configs and producer-id blocks.
+//! The controller: the replicated state machine that holds the cluster's metadata, as Kafka's KRaft controller does.
 //!
-//! Every accepted command creates a new version of the metadata image, while readers keep their old versions. The
-//! versions share their unchanged parts (`crate::shared`), and in-memory indexes avoid searches. Tasks that follow the
-//! image visit only the partitions that `Image::changed_since` returns. They rescan all partitions after a snapshot is
-//! installed, after a policy changes, or when they have fallen 4,096 changes behind.
+//! All nodes must agree on the cluster's nodes, topics, replica placement, configs, queues and users. One Raft group
+//! orders the commands that change this metadata. Every replica of the group applies them to its own [`Image`], from
+//! which the rest of the node reads.
 //!
-//! Invariants: commands carry all random values and times, and a rejected command changes nothing.
+//! # The path of a command
+//!
+//! 1. The *proposer*, which is the node that requests the change, builds a [`Command`]. The command carries every
+//!    random value that it needs, such as the id of a new topic. The proposer checks that the cluster's storage level
+//!    allows the command, and sends it to the controller's leader.
+//! 2. The leader attaches its [`Terms`], which list the dead nodes, to a command that places replicas. The leader
+//!    rejects a command that would exceed the size limit of the metadata. Otherwise, it appends the command to the Raft
+//!    log.
+//! 3. Once the entry is committed, each replica *applies* it: [`ControllerMachine::apply`] clones the image, and passes
+//!    this *draft* to a function in the module of the command's subject.
+//! 4. If that function reports a change, the draft becomes the next version of the image. The draft is discarded if the
+//!    command changed nothing, was rejected, or only asked for validation.
+//! 5. The proposer receives a [`Reply`] with the results and the new version. The proposer then waits until its local
+//!    image has that version, so that its client can read its own write.
+//!
+//! # Structure
+//!
+//! `image` defines the data. Each subject has a module with its commands, its rules and its queries:
+//!
+//! - Nodes: `nodes` registers them, and `retired` removes them.
+//! - Topics: `topics`, `partitions` and `internal`.
+//! - Replicas: `placement` chooses their nodes, `replicas` reassigns them, and `operations` tracks long-running work
+//!   such as a rebalance.
+//! - Configs: `configs` changes them, and `describe` and `share_settings` find the values that apply.
+//! - Virtual hosts, exchanges, queues, streams and policies: `topology`.
+//! - Users and their limits: `security` and `quotas`.
+//! - Stored formats: `features`, `annotations` and `sections`.
+//! - The size of the metadata: `growth` and `capacity`.
+//! - Disaster recovery: `recovery` continues without lost nodes, and `transplant` restores a backup.
+//! - `producer_ids` allocates producer ids, and `migrations` records migrations from other brokers.
+//!
+//! # Invariants
+//!
+//! - Applying a command is deterministic. It reads no clock and draws no random value.
+//! - During a rolling upgrade, different releases apply the same log and must reach the same result. New behavior
+//!   therefore depends on the *storage level*, the cluster-wide version of the stored formats (see `features`).
+//! - A rejected command changes nothing. If a command has several items, such as topics, each item has its own result.
 
 pub mod annotations;
 pub mod capacity;
@@ -67,48 +102,50 @@ pub use topics::{CreateTopics, CreatedTopic, DeleteTopics, DeletedTopic, NewTopi
 use topology::StreamSwitch;
 pub use topology::{TopologyCommand, TopologyError};
 
-/// A command of the controller. Variants are only ever added at the end: their order is on disk.
+/// A command of the controller. Add new variants only at the end, because the Raft log stores a variant's position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Sets the cluster id, which the founder draws at random. Later attempts get the existing id.
+    /// Bootstraps the cluster by setting its id, which the proposer draws at random. If the cluster already has an id,
+    /// the command only returns that id.
     Found {
         /// Kafka's cluster id.
         cluster_id: String,
-        /// The number of founding nodes. They count for the default replication factor even before they register.
+        /// The number of initial nodes. They count toward the default replication factor even before they register.
         founders: u32,
     },
     /// A node registers its addresses, on every start.
     RegisterNode(Registration),
-    /// A registered node has new addresses.
+    /// Updates the addresses of a node that is already registered.
     UpdateNode(Registration),
     CreateTopics(CreateTopics),
     DeleteTopics(DeleteTopics),
     CreatePartitions(CreatePartitions),
-    /// Kafka's AlterConfigs: what is not given returns to its default.
+    /// Kafka's AlterConfigs. A key that the command omits returns to its default.
     AlterConfigs(AlterConfigs),
     /// Kafka's IncrementalAlterConfigs (KIP-339).
     IncrementalAlterConfigs(IncrementalAlterConfigs),
-    /// A block of producer ids for one node (KIP-730).
+    /// Allocates a block of producer ids to one node (KIP-730).
     AllocateProducerIds(AllocateProducerIds),
-    /// A command that places replicas, with the proposing leader's [`Terms`]. The plain forms use default terms.
+    /// A command that places replicas, together with the [`Terms`] of the controller's leader. A command that is not
+    /// wrapped in this variant uses the default terms, in which all nodes are alive.
     Place {
         terms: Terms,
         what: Placing,
     },
     /// The leader of a partition reports its voters.
     ReportReplicas(ReportReplicas),
-    /// Starts, steers or advances a long-running operation.
+    /// Starts, pauses, resumes or ends a long-running operation, or records its progress.
     Operate(Operate),
     /// Kafka's UpdateFeatures (KIP-584).
     UpdateFeatures(UpdateFeatures),
-    /// Exchanges, queues and bindings.
+    /// Changes a virtual host, or one of its exchanges, queues, bindings or policies.
     Topology(Box<TopologyCommand>),
-    /// An UpdateFeatures that may name `storage.version`, which storage level 1 does not know.
-    /// Proposed when all nodes know the new level.
+    /// An UpdateFeatures that may raise `storage.version`. It is a separate variant because releases of storage level 1
+    /// do not know that feature. It is proposed only when all nodes support the new level.
     Upgrade(UpdateFeatures),
-    /// Proposed by the founders of a new cluster, in place of its first upgrade.
+    /// Sets the first storage level of a new cluster. The initial nodes propose it instead of an `Upgrade`.
     Begin(Named<FirstLevel>),
-    /// Users, the CA and the switches.
+    /// Changes users, ACLs, grants, the certificate authority, or the requirements for TLS and authentication.
     Secure(Named<Vec<SecurityChange>>),
     SwitchStreams(Named<StreamSwitch>),
     SetArchive(Named<ArchiveSettings>),
@@ -128,23 +165,21 @@ pub struct Reply {
 /// The results of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Of Found: the cluster's id.
+    /// The result of Found: the cluster's id.
     Cluster(String),
-    /// Of RegisterNode, UpdateNode, ReplaceStore and RemoveNode: the node's epoch (the version in which it was first
-    /// registered).
+    /// The result of RegisterNode, UpdateNode, ReplaceStore and RemoveNode: the node's epoch.
     Node(Result<u64, Error>),
-    /// Of CreateTopics.
+    /// The results of CreateTopics.
     Created(Vec<Result<CreatedTopic, Error>>),
-    /// Of DeleteTopics.
+    /// The results of DeleteTopics.
     Deleted(Vec<Result<DeletedTopic, Error>>),
-    /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures,
-    /// Upgrade, Begin, Secure, SwitchStreams, SetArchive, SetQuotas and Migrate.
+    /// The results of every command that returns only success or an error for each item, such as AlterConfigs.
     Each(Vec<Result<(), Error>>),
-    /// Of AllocateProducerIds.
+    /// The result of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
-    /// Of Operate: the operation's number; 0 if the command concerns no operation.
+    /// The result of Operate: the operation's id, or 0 if the command concerns no operation.
     Operation(Result<u64, Error>),
-    /// Of Topology.
+    /// The result of a topology command.
     Topology(Result<(), TopologyError>),
 }
 
@@ -153,7 +188,7 @@ pub enum Outcome {
 #[error("{message}")]
 pub struct Error {
     pub code: Code,
-    /// Names the rejected value.
+    /// The text for the client, which names the rejected value.
     pub message: String,
 }
 
@@ -175,11 +210,11 @@ pub enum Code {
     InvalidReplicaAssignment = 39,
     InvalidConfig = 40,
     InvalidRequest = 42,
-    /// POLICY_VIOLATION: a limit of the cluster.
+    /// POLICY_VIOLATION: the command would exceed a limit of the cluster.
     PolicyViolation = 44,
     TopicDeletionDisabled = 73,
     NoReassignmentInProgress = 85,
-    /// INVALID_UPDATE_VERSION: the placement has changed since, or a feature has no such level.
+    /// INVALID_UPDATE_VERSION: the state has changed since the proposer read it, or a feature level is not allowed.
     InvalidUpdateVersion = 95,
     UnknownTopicId = 100,
     /// DUPLICATE_BROKER_REGISTRATION: the node id belongs to another data directory.
@@ -191,26 +226,31 @@ pub enum Code {
 }
 
 impl Code {
-    /// The number on Kafka's wire.
+    /// The error code in Kafka's protocol.
     pub const fn kafka(self) -> i16 {
         self as i16
     }
 }
 
-/// The replicated machine of the controller group.
+/// The state machine of the controller's Raft group. It holds the current version of the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMachine {
     image: Arc<Image>,
 }
 
 impl ControllerMachine {
-    /// The machine of a cluster without nodes.
+    /// Creates the state machine of a cluster that has no nodes yet.
     pub fn new() -> Self {
         Self::default()
     }
 
+    /// Applies a committed command. If the command changes the metadata, publishes the next version of the image and
+    /// announces that version in `out`.
     pub fn apply(&mut self, at: At, command: Command, out: &mut Out) -> Reply {
         let before = self.image.version;
+
+        // The command works on a draft, so readers never see a partial change, and a validation or a rejection needs no
+        // rollback. The clone is cheap, because it shares its contents with the current image.
         let mut draft = (*self.image).clone();
         let dry = command.is_dry();
         let (changed, outcome) = apply(&mut draft, command, at.leader_ts);
@@ -225,12 +265,12 @@ impl ControllerMachine {
         Reply { version, outcome }
     }
 
-    /// The metadata as of the last applied command. Cheap; later commands do not change what was returned.
+    /// The metadata as of the last applied command. The call is cheap, and later commands do not change the result.
     pub fn image(&self) -> Arc<Image> {
         self.image.clone()
     }
 
-    /// Everything, for a Raft snapshot.
+    /// The whole state, for a Raft snapshot.
     pub fn snapshot(&self) -> Snapshot {
         self.image.snapshot()
     }
@@ -266,7 +306,8 @@ impl Command {
         }
     }
 
-    /// Applies the command to a private copy of the image, to learn what the controller would do.
+    /// Applies the command to a private copy of the image, to learn what the controller would do. The caller must not
+    /// rely on the contents of `draft` after a rejection.
     pub fn try_on(self, draft: &mut Image) -> Outcome {
         match draft.require(self.level()) {
             Ok(()) => apply(draft, self, 0).1,
@@ -274,7 +315,7 @@ impl Command {
         }
     }
 
-    /// Whether the command only asks whether it would be accepted.
+    /// Whether the command only asks for validation (Kafka's `validate_only`).
     fn is_dry(&self) -> bool {
         match self {
             Command::CreateTopics(create) | Command::Place { what: Placing::CreateTopics(create), .. } => {
@@ -291,7 +332,7 @@ impl Command {
     }
 }
 
-/// Applies a command to this draft; tells whether anything changed.
+/// Passes a command to the module of its subject. Returns whether the draft `image` must be published, and the outcome.
 fn apply(image: &mut Image, command: Command, now_ms: i64) -> (bool, Outcome) {
     match command {
         Command::Found { cluster_id, founders } => {
@@ -329,6 +370,7 @@ fn apply(image: &mut Image, command: Command, now_ms: i64) -> (bool, Outcome) {
     }
 }
 
+/// Applies a command whose result depends on which nodes are alive.
 fn place(image: &mut Image, what: Placing, terms: &Terms) -> (bool, Outcome) {
     match what {
         Placing::CreateTopics(create) => any_ok(topics::create_topics(image, create, terms), Outcome::Created),
@@ -340,6 +382,7 @@ fn place(image: &mut Image, what: Placing, terms: &Terms) -> (bool, Outcome) {
     }
 }
 
+/// Wraps the results of a command with several items. The draft counts as changed if at least one item succeeded.
 fn any_ok<T>(
     results: Vec<Result<T, Error>>,
     outcome: impl FnOnce(Vec<Result<T, Error>>) -> Outcome,

@@ -1,6 +1,10 @@
-//! What clients attach to groups, queues, exchanges, policies and virtual hosts. Stored from storage level 3 on.
-//! The types of level 1 keep their bytes: they skip these fields, and a snapshot stores them in [`Annotations`].
-//! Invariant: below level 3 the image holds no annotations, so version 1 of the snapshot loses nothing.
+//! Annotations: the configs of groups, the declared arguments of queues, exchanges and policies, and the metadata of
+//! virtual hosts. They are stored from storage level 3 on.
+//!
+//! The types of storage level 1 are encoded by position, so they cannot gain a stored field. They skip these fields in
+//! their encoding, and a snapshot stores the values separately, in [`Annotations`].
+//!
+//! Invariant: below level 3 the image holds no annotations, so version 1 of the snapshot format loses nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +16,7 @@ use super::topology::{Declared, VhostMetadata};
 use super::{ConfigResource, Image};
 use crate::controller::topology::vhosts;
 
-/// The state that version 2 of the snapshot has behind the fields of version 1.
+/// The state that version 2 of the snapshot format appends to the fields of version 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotations {
     /// Configs of groups and of subscriptions to client metrics.
@@ -23,7 +27,7 @@ pub struct Annotations {
     pub vhosts: BTreeMap<String, VhostMetadata>,
 }
 
-/// The annotations, for a snapshot and for counting their bytes.
+/// Collects the annotations of an image, to store them in a snapshot or to measure their size.
 pub(super) fn annotations(image: &Image) -> Annotations {
     Annotations {
         configs: (*image.settings.named).clone(),
@@ -34,7 +38,7 @@ pub(super) fn annotations(image: &Image) -> Annotations {
 
 /// Adds the annotations to an image that was restored from the rest of its snapshot.
 pub(super) fn restore_annotations(image: &mut Image, annotations: Annotations) {
-    // The topology is built with its declared arguments.
+    // `Image::restore` has already put the declared arguments into the topology.
     let Annotations { configs, declared: _, vhosts } = annotations;
     vhosts::restore_vhost_metadata(image, vhosts);
     Arc::make_mut(&mut image.settings).named = Arc::new(configs);

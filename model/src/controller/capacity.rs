@@ -7,7 +7,7 @@ use crate::capacity::{self, Fill};
 use crate::level::Level;
 use crate::limits;
 
-/// Walks the whole image.
+/// The usage of each cluster-wide limit. This function scans the whole image.
 pub fn of_cluster(image: &Image) -> Vec<Fill> {
     let security = image.security();
     vec![
@@ -24,6 +24,7 @@ pub fn of_cluster(image: &Image) -> Vec<Fill> {
     ]
 }
 
+/// The usage of each limit of one virtual host.
 pub fn of_vhost(image: &Image, name: &str, vhost: &Vhost) -> Vec<Fill> {
     let bindings: usize = vhost.exchanges.values().map(|exchange| exchange.bindings.len()).sum();
     let policies_max =

@@ -1,5 +1,10 @@
-//! AlterConfigs and IncrementalAlterConfigs (KIP-339) of topics, nodes, the cluster's defaults, groups and client
-//! metrics. Invariant: only values that `rules` accepts enter the image; a resource changes wholly or not at all.
+//! Changes dynamic configs, with Kafka's AlterConfigs and IncrementalAlterConfigs (KIP-339).
+//!
+//! A *resource* is a topic, a node, the cluster's defaults, a group, or a subscription to client metrics. Both commands
+//! compute the complete new set of configs for a resource, validate the set with `rules`, and replace the old set. A
+//! bounded history records each changed key. `describe` finds the value that applies to a resource.
+//!
+//! Invariants: only values that `rules` accepts enter the image, and a resource changes completely or not at all.
 
 pub(crate) mod rules;
 
@@ -46,11 +51,11 @@ pub struct IncrementalAlterConfigs {
     pub validate_only: bool,
 }
 
-/// Steps for one resource.
+/// The config operations for one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementalChange {
     pub resource: ConfigResource,
-    /// In order.
+    /// The operations are applied in this order.
     pub ops: Vec<ConfigOp>,
 }
 
@@ -62,12 +67,12 @@ pub struct ConfigOp {
     pub value: Option<String>,
 }
 
-/// One key that was changed, or that its resource no longer sets.
+/// An entry in the config history: a key that was set, changed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigChange {
     /// The image version that the change created.
     pub version: u64,
-    /// When, ms since 1970.
+    /// The time of the change, in ms since 1970.
     pub at_ms: i64,
     pub resource: ConfigResource,
     pub key: String,
@@ -82,16 +87,16 @@ pub struct ConfigChange {
 #[repr(i8)]
 pub enum OpKind {
     Set = 0,
-    /// Back to the default.
+    /// Resets the key to its default.
     Delete = 1,
-    /// Add words to a list.
+    /// Adds items to a comma-separated list.
     Append = 2,
-    /// Take words from a list.
+    /// Removes items from a comma-separated list.
     Subtract = 3,
 }
 
 impl OpKind {
-    /// The kind of this number on Kafka's wire.
+    /// Decodes the operation type of a Kafka request.
     pub const fn from_kafka(number: i8) -> Option<Self> {
         match number {
             0 => Some(OpKind::Set),
@@ -117,7 +122,7 @@ fn invalid(message: impl Into<String>) -> Error {
 }
 
 impl ConfigResource {
-    /// The key of this name in the tables for this kind of resource.
+    /// The definition of the config `name` for this type of resource.
     pub fn key(&self, name: &str) -> Option<&'static Key> {
         match self {
             ConfigResource::Topic(_) => config::topic_key(name),
@@ -132,7 +137,7 @@ impl ConfigResource {
         matches!(self, ConfigResource::Cluster | ConfigResource::Node(_))
     }
 
-    /// Kafka's word for this kind of resource.
+    /// Kafka's name for this type of resource.
     pub fn kind(&self) -> &'static str {
         match self {
             ConfigResource::Topic(_) => "topic",
@@ -156,7 +161,7 @@ impl fmt::Display for ConfigResource {
 }
 
 impl<'a> EffectiveConfigs<'a> {
-    /// The value that a list has before it is appended to, when the resource itself sets none.
+    /// The value that `resource` inherits for `key`. Append and Subtract start from it if the resource sets no value.
     pub(super) fn inherited(self, resource: &ConfigResource, key: &Key) -> String {
         let broker_name = if resource.is_broker() { key.name } else { key.broker_name };
         match broker_name {
@@ -200,6 +205,7 @@ pub(super) fn incremental_alter_configs(
     alter.changes.iter().map(|change| step_configs(image, change, now_ms)).collect()
 }
 
+/// Applies the operations to a copy of the resource's configs, so that an invalid operation changes nothing.
 fn step_configs(image: &mut Image, change: &IncrementalChange, now_ms: i64) -> Result<(), Error> {
     let mut configs = image.configs().configs_of(&change.resource)?.clone();
     for op in &change.ops {
@@ -208,6 +214,7 @@ fn step_configs(image: &mut Image, change: &IncrementalChange, now_ms: i64) -> R
     replace_configs(image, &change.resource, configs, now_ms)
 }
 
+/// Applies one set, delete, append or subtract operation to `configs`.
 fn step(image: &Image, resource: &ConfigResource, op: &ConfigOp, configs: &mut Configs) -> Result<(), Error> {
     let key = rules::config_key(image, resource, &op.key)?;
     if op.kind == OpKind::Delete {
@@ -237,6 +244,7 @@ fn step(image: &Image, resource: &ConfigResource, op: &ConfigOp, configs: &mut C
     Ok(())
 }
 
+/// Validates `configs`, and makes them the resource's complete set of configs.
 fn replace_configs(image: &mut Image, resource: &ConfigResource, configs: Configs, now_ms: i64) -> Result<(), Error> {
     let current = image.configs().configs_of(resource)?.clone();
     rules::check_configs(image, resource, &current, &configs)?;
@@ -267,6 +275,7 @@ fn remember_changes(image: &mut Image, resource: &ConfigResource, before: &Confi
     let version = image.version + 1;
     let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     for name in keys.into_iter().filter(|name| before.get(*name) != after.get(*name)) {
+        // The history must not reveal secrets. A key that cannot be looked up is treated as sensitive.
         let is_secret = rules::config_key(image, resource, name).ok().is_none_or(Key::is_sensitive);
         let shown = |configs: &Configs| match is_secret {
             true => configs.get(name).map(|_| config::HIDDEN.to_owned()),

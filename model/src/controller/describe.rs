@@ -1,6 +1,10 @@
-//! What a config value is, and where it comes from: Kafka's DescribeConfigs and every reader of a setting.
-//! Order of sources: topic or group, node, cluster default, the table's default; of a read-only key the node's config
-//! file. Invariant: what is described is what is in force.
+//! Finds the effective value of a config and its source, for Kafka's DescribeConfigs and for code that reads a config.
+//!
+//! A value can be set in several places. The first of these that has a value wins: the topic or group, the node, the
+//! cluster's defaults, and the built-in default. For a key that the node reads from its config file, a description also
+//! lists the file's value, ahead of the built-in default.
+//!
+//! Invariant: DescribeConfigs reports the value that the cluster really uses.
 
 use std::collections::BTreeSet;
 
@@ -38,31 +42,29 @@ pub enum Source {
 /// The value of a key at one source, as in Kafka's config synonyms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym<'a> {
-    /// The key it is set by.
+    /// The name of the config at this source.
     pub name: &'a str,
-    /// The value; none if it must not be shown.
+    /// The value, or `None` if it is sensitive.
     pub value: Option<String>,
-    /// Where it is set.
     pub source: Source,
 }
 
-/// One key of a resource.
+/// The description of one config of a resource, as DescribeConfigs returns it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Described<'a> {
-    /// The name that the value is set by.
     pub name: &'a str,
     /// Type and documentation.
     pub key: &'static Key,
-    /// The value in force; none if null or not to be shown.
+    /// The effective value, or `None` if it is null or sensitive.
     pub value: Option<String>,
-    /// Where the value in force is set.
+    /// The source of the effective value.
     pub source: Source,
-    /// All values, the one in force first.
+    /// The values of all sources in order of precedence, starting with the effective value.
     pub synonyms: Vec<Synonym<'a>>,
 }
 
-/// The configs that apply to topics, groups and nodes. A resource's own value wins over that of the node, which wins
-/// over that of the cluster, and then over the default.
+/// A view of the image that finds the effective configs of topics, groups and nodes. A resource's own value takes
+/// precedence, followed by the node's value, the cluster's value and the built-in default.
 #[derive(Clone, Copy)]
 pub struct EffectiveConfigs<'a> {
     pub(super) image: &'a Image,
@@ -75,14 +77,15 @@ impl Image {
 }
 
 impl<'a> EffectiveConfigs<'a> {
-    /// Every key of a topic. `node` and `statics` are the answering node and its config file's values.
+    /// Describes every config of a topic. `node` is the responding node, and `statics` are the values in its config
+    /// file.
     pub fn describe_topic(self, topic: &Topic, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'static>> {
         let describe =
             |key: &'static Key| self.describe_own(key, topic.configs.get(key.name), Source::Topic, node, statics);
         self.settable(TOPIC_KEYS).map(describe).collect()
     }
 
-    /// Every key of a group, or of a subscription to client metrics.
+    /// Describes every config of a group, or of a subscription to client metrics.
     pub fn describe_named(self, resource: &ConfigResource, node: Option<NodeId>) -> Vec<Described<'static>> {
         let (keys, source) = match resource {
             ConfigResource::Group(_) => (GROUP_KEYS, Source::Group),
@@ -92,7 +95,7 @@ impl<'a> EffectiveConfigs<'a> {
         self.settable(keys).map(|key| self.describe_own(key, own(key), source, node, &Configs::new())).collect()
     }
 
-    /// Leaves out the keys that the storage level rejects, since tools write back what is described.
+    /// Omits the keys that cannot be set at the current storage level, because tools write described configs back.
     fn settable(self, keys: &'static [Key]) -> impl Iterator<Item = &'static Key> {
         let has_level5 = self.image.settings.has(Level::V5);
         let has_level6 = self.image.settings.has(Level::V6);
@@ -101,7 +104,7 @@ impl<'a> EffectiveConfigs<'a> {
             .filter(move |key| has_level6 || !config::share::FROM_LEVEL6.contains(&key.name))
     }
 
-    /// A key that the resource may set to its `own` value, and else inherits.
+    /// Describes a config for which the resource has its `own` value, or else inherits one.
     fn describe_own(
         self,
         key: &'static Key,
@@ -119,8 +122,8 @@ impl<'a> EffectiveConfigs<'a> {
         described(key.name, key, synonyms)
     }
 
-    /// Every broker key that is in a table or is set, ordered by name. Without a `node`, describes the cluster's
-    /// defaults.
+    /// Describes every broker config that is known or is set, ordered by name. Without a `node`, describes the
+    /// cluster's defaults.
     pub fn describe_broker(self, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'a>> {
         let mut names: BTreeSet<&str> = config::broker_keys().map(|key| key.name).collect();
         names.extend(self.image.settings.cluster.keys().map(String::as_str));
@@ -132,7 +135,8 @@ impl<'a> EffectiveConfigs<'a> {
         names.into_iter().map(|name| self.describe_broker_key(name, node, statics)).collect()
     }
 
-    /// The keys that Kafka also has in hours. Their source is never a command, so that no tool tries to copy them.
+    /// Describes the configs that Kafka also offers in hours, derived from their values in ms. They are never reported
+    /// as dynamic configs, so that no tool tries to copy them.
     pub fn describe_hours(self, node: NodeId) -> Vec<Described<'static>> {
         let describe = |key: &'static Key| {
             let in_ms = self.describe_broker_key(key.broker_name, Some(node), &Configs::new());
@@ -166,8 +170,8 @@ impl<'a> EffectiveConfigs<'a> {
         described(name, key, synonyms)
     }
 
-    /// The value of a broker key that nobody has set. Some defaults are different in a new cluster, because an upgrade
-    /// must not change what a cluster deletes or what its clients receive.
+    /// The built-in default of a broker config. Some defaults depend on the storage level at which the cluster was
+    /// bootstrapped, because an upgrade must not change what a cluster deletes or what its clients receive.
     pub fn broker_default(self, key: &Key) -> Option<&'static str> {
         let first_level = self.image.settings.sections.founded_at;
         match key.name {
@@ -195,6 +199,7 @@ impl<'a> EffectiveConfigs<'a> {
         }
     }
 
+    /// Whether the topic belongs to a stream whose own limits and timestamps replace the topic's defaults.
     fn is_governed(self, topic: &Topic) -> bool {
         self.image.queue_of_topic(topic.id).is_some_and(|queue| self.image.allows(queue, LogOperation::GovernTopic))
     }
@@ -220,7 +225,7 @@ impl<'a> EffectiveConfigs<'a> {
         self.topic_value(topic, "max.message.bytes", node).parse().unwrap_or(0)
     }
 
-    /// Whether records of a topic get the time of append.
+    /// Whether the leader stamps the topic's records with the time of their append (Kafka's `LogAppendTime`).
     pub fn is_log_append_time(self, topic: &Topic, node: Option<NodeId>) -> bool {
         self.is_governed(topic) || self.topic_value(topic, "message.timestamp.type", node) == "LogAppendTime"
     }
@@ -234,12 +239,14 @@ impl<'a> EffectiveConfigs<'a> {
     pub fn retention(self, topic: &Topic, node: Option<NodeId>) -> Rules {
         let number = |name| self.topic_value(topic, name, node).parse().unwrap_or(-1);
         let limit = |name| if self.cleans_up_by("delete", topic, node) { number(name) } else { -1 };
+
+        // A compacted topic rolls its segments early, so that records can be compacted within the maximum lag.
         let lag_ms = self.compaction(topic, node).map_or(i64::MAX, |rules| rules.lag_ms_max / 4);
         let segment_ms = number("segment.ms").min(lag_ms);
         Rules::new(limit("retention.ms"), limit("retention.bytes"), segment_ms, number("segment.bytes"))
     }
 
-    /// How a topic is compacted, if it is.
+    /// The compaction settings of a topic, or `None` if the topic is not compacted.
     pub fn compaction(self, topic: &Topic, node: Option<NodeId>) -> Option<compaction::Rules> {
         let number = |name| self.topic_value(topic, name, node).parse().unwrap_or(0);
         self.cleans_up_by("compact", topic, node).then(|| compaction::Rules {

@@ -1,5 +1,11 @@
-//! UpdateFeatures (KIP-584): which features of the cluster are final, and at which level.
-//! Invariant: a feature is at a supported level. An unset feature is at its `founded` level, which no build may change.
+//! Cluster-wide feature levels, which Kafka's UpdateFeatures changes (KIP-584).
+//!
+//! During a rolling upgrade, an old node cannot read what a new release could write. A release therefore uses a new
+//! stored format only after the feature `storage.version`, the *storage level*, has been raised. An operator finalizes
+//! the level when all nodes support it. A new cluster sets its first level when it is bootstrapped.
+//!
+//! Invariants: every feature is at a supported level, and the storage level never decreases. A feature that was never
+//! set has its default level, `Feature::founded`, which no release may change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,33 +18,33 @@ use crate::controller::{Code, Error, Image, security};
 use crate::level::{Level, LevelTooLow};
 use crate::named::is_default;
 
-/// Something that is switched for the whole cluster, since nodes or clients must agree on it.
+/// A versioned capability that has one level in the whole cluster, because nodes or clients must agree on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// As Kafka's tools name it.
+    /// The name that Kafka's tools use.
     pub name: &'static str,
     /// The lowest level that this version of Flotilla can work at; 0 is off.
     pub min: i16,
     pub max: i16,
-    /// The level until an operator sets another.
+    /// The default level, which applies until the feature is set.
     pub founded: i16,
 }
 
-/// Groups of the consumer protocol (KIP-848).
+/// Consumer groups that use the new rebalance protocol (KIP-848).
 pub const GROUP_VERSION: Feature = Feature { name: "group.version", min: 0, max: 1, founded: 1 };
 /// The Kafka version reported to clients and tools: 25 is 4.0. No behaviour depends on it.
 pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min: 25, max: 25, founded: 25 };
-/// What the cluster stores. A level is the number of the data directories' format, and of all that is written first at
-/// that level: commands, rows, snapshots. Raised when all nodes know the new level; never lowered, since an older build
-/// cannot read what was written since.
+/// The storage level, which versions the data directories, commands, rows and snapshots. It is raised when all nodes
+/// support the new level. It is never lowered, because an older release cannot read the newer formats.
 pub const STORAGE_VERSION: Feature =
     Feature { name: "storage.version", min: 1, max: Level::NEWEST.number(), founded: 1 };
-/// The protocol of transactions: from 2 on, clients take a new epoch from each end (KIP-890). It is 0 below storage
-/// level 5. Flotilla serves both protocols at every level of the feature.
+/// The transaction protocol. From level 2 on, a producer gets a new epoch at the end of each transaction (KIP-890). The
+/// feature is 0 below storage level 5. Flotilla serves both protocols at every level of the feature.
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min: 0, max: 2, founded: 2 };
 /// Share groups (KIP-932); from 2 on with dead letters (KIP-1191). It is 0 below storage level 5.
 pub const SHARE_VERSION: Feature = Feature { name: "share.version", min: 0, max: 2, founded: 2 };
-/// What is reported. Apply never reads this table, since it grows with the build.
+/// The features that are reported to clients. Applying a command never reads this list, because it differs between
+/// releases.
 pub const FEATURES: [Feature; 5] =
     [GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, STORAGE_VERSION, TRANSACTION_VERSION];
 
@@ -57,15 +63,15 @@ pub struct FeatureUpdate {
     pub name: String,
     /// The new level.
     pub level: i16,
-    /// Whether it may be lower than the present one.
+    /// Whether the update may be a downgrade.
     pub may_lower: bool,
 }
 
-/// The first `storage.version` of a new cluster, from level 4 on.
+/// The initial settings of a new cluster that starts at storage level 4 or higher.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstLevel {
     pub level: i16,
-    /// Closes the cluster in the same step, so that it is never open.
+    /// Security changes that take effect in the same command, so that the cluster is never unprotected.
     #[serde(default, skip_serializing_if = "is_default")]
     pub security: Vec<SecurityChange>,
     /// Enables RabbitMQ streams. Set only if `level` is 6 or higher, because older builds cannot decode the field.
@@ -74,7 +80,7 @@ pub struct FirstLevel {
 }
 
 impl UpdateFeatures {
-    /// The level of [`STORAGE_VERSION`] that is asked for, if one is.
+    /// The requested level of [`STORAGE_VERSION`], if the updates include that feature.
     pub fn storage_version(&self) -> Option<i16> {
         self.level_of(STORAGE_VERSION)
     }
@@ -92,7 +98,7 @@ impl Settings {
         self.features.get(feature.name).copied().unwrap_or(feature.founded)
     }
 
-    /// Whether the cluster stores at `level` or above.
+    /// Whether the cluster's storage level is at least `level`.
     pub fn has(&self, level: Level) -> bool {
         self.feature(STORAGE_VERSION) >= level.number()
     }
@@ -109,21 +115,23 @@ impl Image {
         self.feature(TRANSACTION_VERSION)
     }
 
-    /// Checks that the cluster stores at `level` or above.
+    /// Checks that the cluster's storage level is at least `level`.
     ///
     /// # Errors
-    /// The cluster stores at a lower level.
+    /// The storage level is lower.
     pub fn require(&self, level: Level) -> Result<(), LevelTooLow> {
         level.require(self.feature(STORAGE_VERSION))
     }
 
-    /// For the features of level 3 that have a fallback below it. A newer feature has none: the gate rejects it.
+    /// Whether the storage level is at least 3. Features of that level fall back to an older behavior below it, whereas
+    /// a command that needs a later level is rejected before it is proposed.
     pub fn has_level3(&self) -> bool {
         self.settings.has(Level::V3)
     }
 }
 
-/// Raises a new cluster to its first level, and remembers that it was not upgraded. Tells whether it did so.
+/// Sets the first storage level of a new cluster, and records that the cluster started at this level. Returns false and
+/// changes nothing if the cluster already has level 4 or higher, or if `level` is below 4.
 pub(super) fn begin(image: &mut Image, FirstLevel { level, security, streams }: FirstLevel) -> bool {
     if image.settings.has(Level::V4) || level < Level::V4.number() {
         return false;
@@ -138,8 +146,8 @@ pub(super) fn begin(image: &mut Image, FirstLevel { level, security, streams }: 
     true
 }
 
-/// Sets levels of features; the results are those of the updates, in their order. Only an upgrade sets
-/// `storage.version`, and it may also set the features of the level that it reaches, as `finalize` does.
+/// Sets feature levels, and returns one result for each update. Only an upgrade may set `storage.version`. The same
+/// upgrade may also set the features that its new level introduces, as `flotilla cluster features finalize` does.
 pub(super) fn update_features(image: &mut Image, update: UpdateFeatures, is_upgrade: bool) -> Vec<Result<(), Error>> {
     let mut known = vec![GROUP_VERSION, METADATA_VERSION];
     if is_upgrade {

@@ -1,5 +1,10 @@
-//! Estimates how much a command adds to the metadata. The controller's leader checks for room before it proposes.
-//! Apply never checks this: replicas of other builds could decide differently.
+//! Limits the size of the metadata, which every node keeps in memory and which must fit into a Raft snapshot.
+//!
+//! Before the controller's leader proposes a command, it estimates an upper bound of the bytes that the command adds,
+//! and rejects the command if the metadata would exceed its limit. Commands that a full cluster needs in order to
+//! recover have a higher limit. Applying a command never checks the size, because replicas that run different releases
+//! could compute different estimates and diverge.
+//!
 //! Invariant: node registrations, and commands that add nothing, are always admitted.
 
 use super::{
@@ -18,15 +23,16 @@ use crate::named::Named;
 use crate::size::stored;
 use crate::tally::Tally;
 
-/// Bytes of a topic, a queue, an exchange, a virtual host or an operation without texts and partitions.
+/// An upper bound of the fixed size of a topic, queue, exchange, virtual host or operation, without its strings and
+/// partitions.
 const FRAME_BYTES: usize = 256;
-/// Bytes of a replica, in the three sets that it may be in while replicas change.
+/// The bytes of one replica id in all three lists that can contain it during a reassignment.
 const REPLICA_BYTES: usize = 3 * 9;
 
-/// What a stream adds to a queue: the configs of its topic, and its place in the sections.
+/// The bytes that a stream needs beyond those of a queue: its topic's configs, and its entry in the sections.
 const STREAM_BYTES: usize = 128;
 
-/// The size of an image in a snapshot, and how much a command can add to it.
+/// A view of the image that estimates its size in a snapshot, and how much a command can add to that size.
 #[derive(Clone, Copy)]
 pub struct MetadataSize<'a> {
     image: &'a Image,
@@ -42,7 +48,7 @@ impl MetadataSize<'_> {
     /// Admits a command for proposal. Returns an upper bound of the bytes that it adds.
     ///
     /// # Errors
-    /// The rejection for the client, if the metadata has no room.
+    /// The command would exceed the size limit. The error is the outcome to return to the client.
     pub fn admit(self, command: &Command, tally: &mut Tally) -> Result<usize, Outcome> {
         let growth = self.growth(command);
         let max = if self.is_remedy(command) { IMAGE_BYTES_LAST } else { IMAGE_BYTES_MAX };
@@ -76,7 +82,7 @@ impl MetadataSize<'_> {
         }
     }
 
-    /// Bytes of the image as it is stored, at most.
+    /// An upper bound of the size of the image in a snapshot. This method scans the whole image.
     pub fn stored_bytes(self) -> usize {
         let nodes: usize = self.image.nodes.values().map(|node| stored(&**node)).sum();
         let topics: usize = self.image.topics.values().map(|topic| stored(&**topic)).sum();
@@ -95,7 +101,7 @@ impl MetadataSize<'_> {
             + self.image.deleted_bytes()
     }
 
-    /// Bytes that the command adds at most, if it is accepted.
+    /// An upper bound of the bytes that the command adds if it is accepted.
     pub(super) fn growth(self, command: &Command) -> usize {
         match command {
             Command::CreateTopics(create) => self.topics_growth(create),
@@ -217,7 +223,7 @@ impl MetadataSize<'_> {
         self.entry_growth(&change.resource) + change.ops.iter().map(grows).sum::<usize>()
     }
 
-    /// A node, a group or a subscription that sets anything has an entry.
+    /// The bytes of the map entry that a node, a group or a subscription gets with its first config.
     fn entry_growth(self, resource: &ConfigResource) -> usize {
         match resource {
             ConfigResource::Node(node) if !self.image.settings.nodes.contains_key(node) => 2 * stored(node),
@@ -315,7 +321,7 @@ fn moves_growth(moves: &[Move]) -> usize {
 }
 
 impl Vhost {
-    /// Bytes as they are stored, at most.
+    /// An upper bound of the size of the virtual host in a snapshot.
     fn stored_bytes(&self) -> usize {
         let queues: usize = self.queues.values().map(|queue| stored(&**queue)).sum();
         let exchanges = self.exchanges.values().map(|exchange| {
@@ -327,7 +333,7 @@ impl Vhost {
             source + spec + bindings.sum::<usize>()
         });
         let policies = self.policies.iter().map(|(name, policy)| stored(&**name) + stored(&**policy));
-        // Lengths of the four lists.
+        // The constant covers the length prefixes of the four lists.
         4 * 5 + queues + exchanges.sum::<usize>() + policies.sum::<usize>()
     }
 }

@@ -1,5 +1,30 @@
-//! The image: all metadata of one version, with lookups by topic name, topic id and Raft group.
-//! Owns its indexes; invariant: they always agree. Never changed in place once published.
+//! The metadata image: an immutable version of all the cluster's metadata, like Kafka's `MetadataImage`.
+//!
+//! Almost every request reads the metadata, while the controller keeps changing it. A reader therefore holds an
+//! `Arc<Image>`, which never changes. A command modifies a clone, the *draft*, which the state machine then publishes
+//! as the next version. Versions share their unchanged parts (`crate::shared`), so a clone is cheap.
+//!
+//! # Reading
+//!
+//! This file has the lookups by topic name, topic id and Raft group. The module of each subject adds its own queries.
+//! Three larger sets of queries are *views* that borrow the image:
+//!
+//! - [`Image::configs`] returns `EffectiveConfigs`, which finds the value that a config has for a resource.
+//! - [`Image::streams`] returns `StreamCatalog`, which finds streams and their subjects.
+//! - [`Image::size`] returns `MetadataSize`, which measures the image and the growth that a command can cause.
+//!
+//! A task that follows the metadata visits only the partitions that [`Image::changed_since`] returns. It scans all
+//! partitions again after a snapshot is installed, after a policy changes, or when it is over 4,096 changes behind.
+//!
+//! # Writing
+//!
+//! A command is a function in the module of its subject that takes the draft as `&mut Image`. The draft keeps the
+//! previous version number until it is published, so a command refers to its own version as `image.version + 1`.
+//!
+//! Commands change topics only through `put_topic` and `remove_topic`, which also update the indexes and the journal of
+//! changed partitions. A [`Snapshot`] contains neither of these; restoring it rebuilds the indexes.
+//!
+//! Invariants: the indexes always agree with the topics, and a published image never changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,21 +49,21 @@ use crate::{check, limits};
 /// Config values by key.
 pub type Configs = BTreeMap<String, String>;
 
-/// What was set for the cluster and its nodes.
+/// The dynamic configs and the other cluster-wide settings. A topic stores its own configs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// Broker configs of the whole cluster.
     pub cluster: Configs,
     /// Broker configs of single nodes.
     pub nodes: BTreeMap<NodeId, Configs>,
-    /// The config keys that were changed last, of topics too, oldest first.
+    /// The recent config changes of all resources, including topics, oldest first.
     pub changes: VecDeque<ConfigChange>,
     /// The feature levels that were set.
     pub features: Levels,
     /// Configs of groups and of subscriptions to client metrics; no entry is empty. Stored in [`Annotations`].
     #[serde(skip)]
     pub named: Arc<BTreeMap<ConfigResource, Configs>>,
-    /// Version 3 of the snapshot stores the sections behind the annotations.
+    /// The state that is stored with field names. Version 3 of the snapshot format stores it after the annotations.
     #[serde(skip)]
     pub sections: Arc<Sections>,
 }
@@ -46,21 +71,21 @@ pub struct Settings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     pub id: NodeId,
-    /// Its data directory.
+    /// The id of the node's data directory.
     pub store: StoreId,
     /// The node's addresses, by listener name ("kafka", "peer", "admin", ...).
     pub listeners: BTreeMap<String, Endpoint>,
-    /// Its rack, if its operator named one.
+    /// The node's rack, if one is configured.
     pub rack: Option<String>,
-    /// Version of the image in which it was first registered: Kafka's broker epoch.
+    /// Kafka's broker epoch: the image version in which the node first registered with this data directory.
     pub epoch: u64,
-    /// How many data directories it has had, this one included: the revision of its replica in the controller's own
-    /// group.
+    /// Increases each time this node id gets a new data directory. It is the revision in the id of the node's
+    /// controller replica, so Raft treats a node that has lost its data as a new member.
     pub incarnation: u32,
 }
 
 impl Node {
-    /// Its replica in the controller's group.
+    /// The id of the node's replica in the controller's Raft group.
     pub fn controller(&self) -> ReplicaId {
         ReplicaId::new(self.id, self.incarnation)
     }
@@ -72,31 +97,31 @@ pub struct Topic {
     pub name: String,
     /// The configs that override defaults.
     pub configs: Configs,
-    /// By partition index.
+    /// The placement of each partition, in the order of the partition indexes.
     pub partitions: Vec<Partition>,
 }
 
 /// All metadata of one version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Image {
-    /// Kafka's cluster id; empty until the cluster is founded.
+    /// Kafka's cluster id. It is empty until the cluster is bootstrapped.
     pub cluster_id: String,
-    /// How many nodes founded it; 0 until then.
+    /// The number of the cluster's initial nodes, or 0 before the bootstrap. Removing nodes can lower it.
     pub founders: u32,
-    /// Raised by one with each change.
+    /// Increases by one with each command that changes the metadata.
     pub version: u64,
     /// Registered nodes.
     pub nodes: BTreeMap<NodeId, Arc<Node>>,
     /// Topics by name.
     pub topics: SharedMap<Arc<str>, Arc<Topic>>,
     pub settings: Arc<Settings>,
-    /// The next partition gets this group.
+    /// The Raft group id that the next new partition gets.
     pub next_group: GroupId,
-    /// The next block of producer ids begins here.
+    /// The first id of the next block of producer ids.
     pub next_producer_id: i64,
-    /// The nodes that are drained or leaving.
+    /// The nodes that are drained or decommissioned.
     pub duties: BTreeMap<NodeId, Duty>,
-    /// Open and recently ended operations.
+    /// The unfinished and the recently ended operations, by id.
     pub operations: BTreeMap<u64, Arc<Operation>>,
     /// Nodes that were removed.
     pub retired: Arc<Retirements>,
@@ -104,7 +129,7 @@ pub struct Image {
     pub topology: Arc<Topology>,
     pub(super) indexes: Indexes,
     journal: Journal,
-    /// The topics that were deleted last, oldest first.
+    /// The most recently deleted topics, oldest first. They keep a retried creation from bringing a topic back.
     deleted: Arc<VecDeque<Arc<CreatedTopic>>>,
 }
 
@@ -124,7 +149,7 @@ pub struct Snapshot {
     pub operations: Vec<Operation>,
     pub retired: Retirements,
     pub topology: Vec<VhostSnapshot>,
-    /// Present from storage level 3 on. Version 2 of the snapshot stores them behind the other fields.
+    /// Present from storage level 3 on. Version 2 of the snapshot format stores them after the other fields.
     #[serde(skip)]
     pub annotations: Option<Annotations>,
 }
@@ -171,17 +196,18 @@ impl Topic {
 }
 
 impl Image {
-    /// The topic that a client means by this name.
+    /// Finds a topic by name, unless the topic is hidden from clients.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.any_topic(name).filter(|topic| !topic.is_hidden())
     }
 
-    /// The topics that clients may learn of, by name.
+    /// The topics that are not hidden from clients, ordered by name.
     pub fn visible_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.values().filter(|topic| !topic.is_hidden())
     }
 
-    /// Finds a [hidden](Topic::is_hidden) topic too. For what concerns replicas, never for records or configs.
+    /// Finds a topic by name, even a [hidden](Topic::is_hidden) one. Use this only to manage replicas, never to access
+    /// records or configs.
     pub fn any_topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(name)
     }
@@ -196,17 +222,17 @@ impl Image {
         self.topic_by_id(id).map(|topic| CreatedTopic::from(&**topic)).or(deleted)
     }
 
-    /// Bytes of the deleted topics that are remembered, as they are stored, at most.
+    /// An upper bound of the bytes that the list of recently deleted topics takes in a snapshot.
     pub(super) fn deleted_bytes(&self) -> usize {
         self.deleted.iter().map(|topic| stored(&**topic)).sum()
     }
 
-    /// The topic that was deleted last, if any was.
+    /// The id of the most recently deleted topic.
     pub fn last_deleted(&self) -> Option<TopicId> {
         self.deleted.back().map(|topic| topic.id)
     }
 
-    /// Topic and partition of a Raft group.
+    /// The topic and the partition that a Raft group replicates.
     pub fn partition_of_group(&self, group: GroupId) -> Option<(&Arc<Topic>, PartitionIndex)> {
         let (first_group, block) = self.indexes.by_group.range(..=group).next_back()?;
         let place = group.0 - first_group.0;
@@ -214,13 +240,13 @@ impl Image {
         Some((topic, PartitionIndex(block.first + place as i32)))
     }
 
-    /// Where the partition of a Raft group is.
+    /// The placement of the partition that a Raft group replicates.
     pub fn placed(&self, group: GroupId) -> Option<&Partition> {
         let (topic, index) = self.partition_of_group(group)?;
         topic.partition(index)
     }
 
-    /// All partitions that a node holds a replica of, in order of their group.
+    /// All partitions that have a replica on `node`, ordered by Raft group id.
     pub fn groups_of_node(&self, node: NodeId) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex, &Partition)> {
         self.groups_of_node_from(node, GroupId(0))
     }
@@ -246,8 +272,9 @@ impl Image {
         })
     }
 
-    /// The partitions that came, went, were placed anew, or gained or lost a queue after `version`. `None` if any of
-    /// them may have changed: the version is too old, a snapshot was installed, or a policy changed.
+    /// The partitions that were created, deleted or reassigned after `version`, or whose queue or stream changed.
+    /// Returns `None` if the caller must scan all partitions: `version` is too old, a snapshot was installed, or a
+    /// policy changed.
     pub fn changed_since(&self, version: u64) -> Option<Changed> {
         self.journal.since(version)
     }
@@ -265,7 +292,7 @@ impl Image {
         self.journal = Journal::after(self.version + 1);
     }
 
-    /// Adds a topic or replaces the one of the same id, keeping the indexes.
+    /// Adds a topic, or replaces the topic with the same id. Updates the indexes and the journal.
     pub(super) fn put_topic(&mut self, topic: Topic) {
         let topic = Arc::new(topic);
         for group in self.indexes.put(&topic) {
@@ -275,9 +302,11 @@ impl Image {
         check!(self.topics.len() == self.indexes.by_id.len(), TopicIndexesAgree, "names and ids differ");
     }
 
-    /// Forgets a topic, and the queue that lives in it; its groups are never given out again.
+    /// Removes a topic, and the queue that it stores. The ids of its Raft groups are never reused.
     pub(super) fn remove_topic(&mut self, topic: &Topic) {
         queues::forget_queue_of(self, topic.id);
+
+        // The journal finds the topic's name through the indexes, so record the changes before removing the topic.
         for partition in &topic.partitions {
             self.record_change(partition.group);
         }
@@ -295,7 +324,7 @@ impl Image {
         }
     }
 
-    /// Gives out the next `count` groups.
+    /// Allocates `count` consecutive Raft group ids and returns the first. Returns `None` if the ids are exhausted.
     pub(super) fn take_groups(&mut self, count: usize) -> Option<GroupId> {
         let first = self.next_group;
         self.next_group = GroupId(first.0.checked_add(u32::try_from(count).ok()?)?);
@@ -303,7 +332,7 @@ impl Image {
         Some(first)
     }
 
-    /// Asserts that the indexes agree; in production only their sizes, which costs nothing.
+    /// Asserts that the indexes agree with the topics. A release build compares only their sizes, which is cheap.
     pub(super) fn check_indexes(&self) {
         let named = |(name, topic): (&Arc<str>, &Arc<Topic>)| {
             **name == *topic.name && self.indexes.by_id.contains_key(&topic.id)
@@ -333,7 +362,10 @@ impl Image {
         }
     }
 
+    /// Builds an image and its indexes from a snapshot.
     pub(super) fn restore(mut snapshot: Snapshot) -> Self {
+        // Queues, exchanges and policies are stored without their newer fields. Fill those in from the sections and the
+        // annotations before building the topology.
         snapshot.settings.sections.mark_streams(&mut snapshot.topology);
         if let Some(annotations) = &snapshot.annotations {
             annotations.declared.fill(&mut snapshot.topology);
@@ -358,12 +390,14 @@ impl Image {
         }
         strings::index_strings(&mut image);
         annotations::restore_annotations(&mut image, snapshot.annotations.unwrap_or_default());
+
+        // The snapshot does not say what changed in earlier versions, so discard what `put_topic` has recorded.
         image.journal = Journal::after(image.version);
         image
     }
 }
 
-/// Whether the check after a command visits all `count` items.
+/// Whether the consistency check after a command visits all `count` items. Only debug builds do so, up to a limit.
 pub(super) fn is_checked_in_full(count: usize) -> bool {
     cfg!(debug_assertions) && count <= limits::CHECKED_IN_FULL_MAX
 }

@@ -1,5 +1,7 @@
-//! What the image derives from its topics, so that a command about one topic walks no others.
-//! Invariant: the indexes depend on the topics alone, not on the commands that led to them. Never stored.
+//! In-memory indexes of the topics, so that a lookup or a command for one topic does not scan all topics.
+//!
+//! Invariant: the indexes depend only on the topics, not on the commands that led to them. They are never stored, and a
+//! restored snapshot yields the same indexes.
 
 use std::sync::Arc;
 
@@ -8,7 +10,8 @@ use crate::check;
 use crate::ids::{GroupId, NodeId, TopicId};
 use crate::shared::SharedMap;
 
-/// Groups of one topic that were given out together: `count` groups from the key, for partitions from `first`.
+/// A run of consecutive Raft group ids that belong to consecutive partitions of one topic. The first group id is the
+/// key in `by_group`, and `first` is the index of the first partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupBlock {
     pub topic: TopicId,
@@ -16,7 +19,7 @@ pub(super) struct GroupBlock {
     pub count: u32,
 }
 
-/// How many partitions a node holds, and of how many it is the preferred leader.
+/// The number of partitions that have a replica on a node, and the number whose preferred leader is that node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Held {
     pub replicas: usize,
@@ -27,7 +30,7 @@ pub(super) struct Held {
 pub(super) struct Indexes {
     pub by_id: SharedMap<TopicId, Arc<Topic>>,
     pub by_group: SharedMap<GroupId, GroupBlock>,
-    /// Only the nodes that hold a replica.
+    /// Contains only the nodes that hold a replica.
     pub by_node: SharedMap<NodeId, Held>,
     by_collision_key: SharedMap<String, TopicId>,
 }
@@ -43,7 +46,7 @@ impl Indexes {
         self.by_id.get(self.by_collision_key.get(&collision_key(name)?)?)
     }
 
-    /// Adds a topic or replaces the one of the same id. Gives the groups of the partitions that are new or differ.
+    /// Adds a topic, or replaces the topic with the same id. Returns the Raft groups of the new and changed partitions.
     pub fn put(&mut self, topic: &Arc<Topic>) -> Vec<GroupId> {
         let old = self.by_id.get(&topic.id).cloned();
         let mut changed = Vec::new();
@@ -74,7 +77,7 @@ impl Indexes {
         }
     }
 
-    /// Consecutive groups of consecutive partitions share a block.
+    /// Indexes the Raft group of a new partition. Extends the previous block if both group and partition follow it.
     fn add_group(&mut self, group: GroupId, topic: TopicId, index: i32) {
         let before = self.by_group.range(..=group).next_back();
         if let Some((&first, &block)) = before {

@@ -1,7 +1,11 @@
-//! The internal topic `__consumer_offsets`, whose partitions are the coordinator shards. Shards are placed, moved
-//! and failed over like other partitions, but their Raft groups replicate the coordinator's machine.
-//! Invariant: the number of its partitions never changes, since a group's shard follows from it.
-//! The hidden topic of Redis' strings is not internal, but gets and gains its replicas as the shards do.
+//! The rules for the topics that the cluster creates for itself.
+//!
+//! The partitions of the *internal* topic `__consumer_offsets` are the *shards* of the group coordinator. Shards are
+//! placed, moved and failed over like other partitions, but their Raft groups replicate the coordinator's state
+//! machine. The *hidden* topic that stores Redis strings is not internal, but has the same replication factor as the
+//! shards. If either topic is created while the cluster is small, it gains replicas after more nodes have joined.
+//!
+//! Invariant: the number of shards never changes, because a group's shard is its hash modulo that number.
 
 use crate::balance::Move;
 use crate::controller::placement::{Loads, Terms};
@@ -19,13 +23,13 @@ pub fn is_internal(name: &str) -> bool {
     name == CONSUMER_OFFSETS
 }
 
-/// Whether the topic of this name has as many replicas as `offsets.topic.replication.factor` says.
+/// Whether `offsets.topic.replication.factor` sets the replication factor of the topic with this name.
 pub fn has_shard_replication(name: &str) -> bool {
     is_internal(name) || name == STRINGS_TOPIC
 }
 
 impl Topic {
-    /// Whether clients must not learn of the topic. Operators see its replicas.
+    /// Whether the topic is invisible to clients. Operators still see its replicas.
     pub fn is_hidden(&self) -> bool {
         self.name == STRINGS_TOPIC
     }
@@ -36,8 +40,8 @@ impl Topic {
 }
 
 impl Image {
-    /// The shard that coordinates a group, once the topic exists.
-    /// Kafka's rule: the hash that Java gives the group's id.
+    /// The shard that coordinates a group, or `None` until `__consumer_offsets` exists. As in Kafka, Java's hash of the
+    /// group id selects the shard.
     pub fn shard_of(&self, group: &str) -> Option<(TopicId, PartitionIndex)> {
         let topic = self.topic(CONSUMER_OFFSETS)?;
         let count = i32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0)?;
@@ -45,13 +49,13 @@ impl Image {
         Some((topic.id, PartitionIndex(hash % count)))
     }
 
-    /// Whether a topic of this id existed and was deleted, as far as that is remembered.
+    /// Whether the topic with this id is among the recently deleted topics.
     pub fn was_deleted(&self, id: TopicId) -> bool {
         self.topic_by_id(id).is_none() && self.made(id).is_some()
     }
 
-    /// The moves that add replicas to shards, and to Redis' strings, which were created while the cluster had fewer
-    /// nodes.
+    /// Plans the moves that add the missing replicas to the coordinator shards and to the topic of Redis strings.
+    /// Replicas are missing if these topics were created while the cluster had fewer nodes.
     pub fn thin_shards(&self, terms: &Terms) -> Vec<Move> {
         let wanted = default_replication_of(self, CONSUMER_OFFSETS);
         let mut loads = None;
@@ -71,13 +75,13 @@ impl Image {
         moves
     }
 
-    /// The replicas that the operator wants a shard to have.
+    /// The configured replication factor of the coordinator shards, which may exceed the number of nodes.
     pub fn shard_replication(&self) -> usize {
         topics::replication_wanted(self, REPLICATION)
     }
 }
 
-/// Partitions of a topic made without a count.
+/// The number of partitions that the topic `name` gets if its creator specifies none.
 pub(super) fn default_partitions_of(image: &Image, name: &str) -> i32 {
     match is_internal(name) {
         true => image.configs().broker_value("offsets.topic.num.partitions", None).parse().unwrap_or(limits::SHARDS),
@@ -85,7 +89,7 @@ pub(super) fn default_partitions_of(image: &Image, name: &str) -> i32 {
     }
 }
 
-/// Replicas of a topic made without a number.
+/// The replication factor that the topic `name` gets if its creator specifies none.
 pub(super) fn default_replication_of(image: &Image, name: &str) -> usize {
     match has_shard_replication(name) {
         true => match topics::replication_by(image, REPLICATION) {
@@ -97,6 +101,7 @@ pub(super) fn default_replication_of(image: &Image, name: &str) -> usize {
     }
 }
 
+/// Rejects an internal topic, which clients may neither delete nor extend with partitions.
 pub(super) fn reject_change(topic: &Topic) -> Result<(), Error> {
     match topic.is_internal() {
         true => Err(Error::new(Code::InvalidTopic, format!("Topic '{}' is internal.", topic.name))),
@@ -104,7 +109,7 @@ pub(super) fn reject_change(topic: &Topic) -> Result<(), Error> {
     }
 }
 
-/// `String.hashCode`: over UTF-16.
+/// Java's `String.hashCode`, which hashes UTF-16 code units.
 fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }

@@ -1,5 +1,7 @@
-//! Which partitions the last versions of the image changed, so that a node follows a new image without walking all
-//! partitions. Invariant: an answer names every change, or there is no answer. Never stored, and never read by apply.
+//! Records which partitions changed in the recent versions of the image, so that a node can react to a new version
+//! without scanning all partitions. The journal is bounded, is never stored, and does not affect any command.
+//!
+//! Invariant: a query returns either all changes since a version or `None`, never a partial list.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,14 +15,14 @@ pub type Changed = BTreeMap<GroupId, Arc<str>>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Journal {
-    /// Names of topics, by the version that made the change and the group.
+    /// The topic name of each changed partition, by the version of the change and the partition's Raft group.
     entries: SharedMap<(u64, GroupId), Arc<str>>,
-    /// The entries name all changes of the versions after this one.
+    /// The journal contains every change of the versions after this one.
     complete_after: u64,
 }
 
 impl Journal {
-    /// A journal that knows nothing of the changes up to `version`.
+    /// Creates an empty journal that can report only the changes after `version`.
     pub fn after(version: u64) -> Self {
         Journal { entries: SharedMap::default(), complete_after: version }
     }
@@ -41,7 +43,7 @@ impl Journal {
     }
 }
 
-/// An image that was restored from a snapshot equals the original, though its journal is empty.
+/// All journals are equal, so that an image restored from a snapshot equals the original despite its empty journal.
 impl PartialEq for Journal {
     fn eq(&self, _: &Self) -> bool {
         true

@@ -21,7 +21,7 @@ pub struct Migration {
     pub source: MigrationSource,
     /// Each start of `flotilla migrate run` raises the epoch, which fences the previous run.
     pub epoch: u64,
-    /// By the topic's name in this cluster.
+    /// The migrated topics, by their names in this cluster.
     pub topics: Arc<BTreeMap<String, MigratedTopic>>,
     /// A consumer group without an entry is active at the source.
     pub groups: Arc<BTreeMap<String, Side>>,
@@ -41,11 +41,11 @@ pub struct MigrationSource {
     pub only: Vec<String>,
 }
 
-/// Where the clients of a topic or a group work.
+/// The cluster that currently serves the clients of a topic or a consumer group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
-    /// The topic is a mirror.
+    /// Clients use the source broker, and the topic in this cluster is a mirror.
     #[default]
     Source,
     Flotilla,
@@ -63,13 +63,13 @@ pub struct MigratedTopic {
     pub side: Side,
     /// The epoch of the last decision about this topic.
     pub epoch: u64,
-    /// Whether retention waits for the copy back.
+    /// Whether retention keeps new records until they are copied back to the source, which a rollback needs.
     pub copies_back: bool,
     /// Whether the side was ever `Flotilla`.
     pub was_writable: bool,
 }
 
-/// What `flotilla migrate run` last observed. `None` means unknown.
+/// The progress that `flotilla migrate run` last reported. In each field, `None` means unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunReport {
     /// The number of offsets that the mirrors lack.
@@ -77,7 +77,7 @@ pub struct RunReport {
     /// The number of offsets that the source lacks.
     pub lag_back: Option<u64>,
     pub remaining_seconds: Option<u64>,
-    /// A sentence for each stopped log, gap or conflict. Health shows these.
+    /// One sentence for each stopped log, gap or conflict. The health report shows these sentences.
     pub problems: Vec<String>,
 }
 

@@ -1,6 +1,13 @@
-//! RegisterNode, UpdateNode and the founding of the cluster.
-//! Invariant: node ids and data directories map one to one. An empty directory replaces a lost directory only while the
-//! node is dead and every partition keeps its majority. The lost directory can never register again under that id.
+//! Bootstraps the cluster, and registers its nodes.
+//!
+//! Raft is safe only if a voter remembers its votes and its log. A node that returns with an empty or a copied data
+//! directory must therefore not act as its former self. Each data directory has a unique *store id*, and the first
+//! registration binds the node id to that store id.
+//!
+//! A node that has lost its directory can replace it with an empty one, but only while the node counts as dead and all
+//! its partitions have a majority without it. Its replicas then get new ids and copy their data from the others.
+//!
+//! Invariant: node ids and data directories map one to one. A replaced directory cannot register again under that id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,22 +21,21 @@ use crate::ids::{NodeId, StoreId};
 use crate::limits;
 use crate::planted::{self, Bug};
 
-/// Where one listener of a node is reached.
+/// The advertised address of one listener of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// Host name or address; empty: the address a client itself connected to.
+    /// A host name or an IP address. If it is empty, a client is given the address that it connected to.
     pub host: String,
-    /// TCP port.
     pub port: u16,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// Its number, from 1.
+    /// The node id, which is at least 1.
     pub id: NodeId,
-    /// Its data directory.
+    /// The id of the node's data directory.
     pub store: StoreId,
-    /// By listener name.
+    /// The advertised addresses, by listener name.
     pub listeners: BTreeMap<String, Endpoint>,
     pub rack: Option<String>,
 }
@@ -53,6 +59,7 @@ impl Registration {
     }
 }
 
+/// Bootstraps the cluster, unless it already has an id. Returns whether this call set the id, and the cluster's id.
 pub(super) fn found(image: &mut Image, cluster_id: String, founders: u32) -> (bool, String) {
     let first = image.cluster_id.is_empty() && !cluster_id.is_empty() && cluster_id.len() <= limits::NAME_BYTES_MAX;
     if first {
@@ -77,7 +84,8 @@ pub(super) fn update_node(image: &mut Image, registration: Registration) -> (boo
     (changed, Outcome::Node(result.map(|(_, epoch)| epoch)))
 }
 
-/// Registers the empty data directory of a node that lost its old directory, and renews all of the node's replicas.
+/// Registers the empty data directory of a node that lost its old one, and replaces each of its replicas with a new
+/// one.
 pub(super) fn replace_store(image: &mut Image, registration: Registration, terms: &Terms) -> (bool, Outcome) {
     let result = try_replace(image, registration, terms);
     (result.is_ok(), Outcome::Node(result))
@@ -90,6 +98,8 @@ fn try_replace(image: &mut Image, registration: Registration, terms: &Terms) -> 
     let Some(known) = image.nodes.get(&id).cloned() else {
         return Err(Error::new(Code::NodeNotRegistered, format!("node {id} is not registered")));
     };
+
+    // A retry of a replacement that has succeeded gets the same result.
     if known.store == store {
         return Ok(known.epoch);
     }
@@ -99,6 +109,8 @@ fn try_replace(image: &mut Image, registration: Registration, terms: &Terms) -> 
     if !terms.dead.contains(&id) {
         return reject(format!("node {id} is already running with store {}: every node needs its own id", known.store));
     }
+
+    // Check all of the node's partitions before changing any. A new replica needs a majority to copy from.
     let on_it = |topic: &&Arc<Topic>| topic.partitions.iter().any(|partition| partition.is_on(id));
     let topics: Vec<Arc<Topic>> = image.topics.values().filter(on_it).cloned().collect();
     if topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leaves(id)) {
@@ -125,6 +137,7 @@ fn try_replace(image: &mut Image, registration: Registration, terms: &Terms) -> 
     Ok(epoch)
 }
 
+/// Adds or updates a node. Returns whether the image changed, and the node's epoch.
 fn try_register(image: &mut Image, registration: Registration) -> Result<(bool, u64), Error> {
     registration.validate()?;
     let Registration { id, store, listeners, rack } = registration;

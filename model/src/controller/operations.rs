@@ -1,6 +1,14 @@
-//! Long-running operations: their planned moves, their progress, and the duties of nodes.
-//! The controller's current leader carries them out; this file only records them.
-//! Invariants: an ended operation never changes; a bounded number of ended operations is kept, with their first moves.
+//! Records long-running operations: rebalances, partition moves, drains and decommissions.
+//!
+//! An operation can take hours, so it must survive a failover of the controller. Its plan and its progress are
+//! therefore part of the metadata. The controller's leader does the work: `scheduler` chooses the next moves, and the
+//! leader starts them as reassignments and records their progress with further commands.
+//!
+//! A drain or a decommission also gives its node a [`Duty`]. The duty outlasts the operation, until an operator returns
+//! the node to service or removes it.
+//!
+//! Invariants: an ended operation never changes. Only a bounded number of ended operations is kept, each with its first
+//! few moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,15 +32,15 @@ pub use scheduler::{Round, Scheduler, Standing, TargetState};
 /// A long-running operation and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Its number, from 1.
+    /// Operation ids start at 1 and are never reused.
     pub id: u64,
     /// An idempotency token from the requester: a retry does not start a second operation.
     pub token: u64,
     pub kind: OperationKind,
     pub state: OperationState,
-    /// When it was begun, ms since 1970.
+    /// The start time, in ms since 1970.
     pub started_ms: i64,
-    /// When it changed last, ms since 1970.
+    /// The time of the last change, in ms since 1970.
     pub changed_ms: i64,
     /// The planned moves. An ended operation keeps at most the first few.
     pub moves: Vec<Move>,
@@ -42,11 +50,11 @@ pub struct Operation {
     pub total: u32,
     /// The finished part of `total`.
     pub finished: u32,
-    /// Bytes to copy in all.
+    /// The total bytes that the moves must copy.
     pub bytes: u64,
     /// Bytes copied by the moves that are done.
     pub bytes_done: u64,
-    /// What it waits for, or how it ended, in words.
+    /// A text for the operator that says what the operation is waiting for, or how it ended.
     pub note: String,
 }
 
@@ -56,9 +64,9 @@ pub enum OperationKind {
     Rebalance,
     /// Moves partitions to given nodes.
     Move,
-    /// Takes all leaderships from a node; its replicas stay.
+    /// Transfers all leaderships away from a node. The node keeps its replicas.
     Drain(NodeId),
-    /// Takes all replicas from a node.
+    /// Moves all replicas away from a node.
     Decommission(NodeId),
 }
 
@@ -76,7 +84,7 @@ pub enum OperationState {
     Running,
     /// No further move starts.
     Paused,
-    /// Ended on demand.
+    /// The operation was stopped before it finished.
     Cancelled,
     Finished,
     /// The moves that are not done were skipped; the note says why.
@@ -110,16 +118,17 @@ pub enum Operate {
     /// Pauses, resumes or ends an operation.
     Steer {
         id: u64,
-        /// `Running`, `Paused`, or how it ends.
+        /// The new state of the operation.
         to: OperationState,
         note: String,
     },
     Progress(Progress),
     /// Clears a node's duty and cancels its open drain or decommission.
     Restore(NodeId),
-    /// Starts a drain although some partitions can be led by no other node. Those stay where they are.
+    /// Starts a drain even if some partitions have no other possible leader. The node keeps leading those partitions.
     Drain(Named<Drain>),
-    /// Stops counting removed founders into the default number of replicas.
+    /// Lowers the number of initial nodes to the number of registered nodes, so that removed nodes stop counting toward
+    /// the default replication factor.
     ForgetFounders,
 }
 
@@ -137,17 +146,18 @@ struct Start {
     kind: OperationKind,
     moves: Vec<Move>,
     total: u32,
-    /// Whether a drain may leave the node leaderships that no other node can take.
+    /// Whether a drain may start although the node has partitions that no other node can lead.
     may_strand: bool,
 }
 
-/// What the controller's leader did for an operation.
+/// The progress of an operation, as the controller's leader reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub id: u64,
     /// The indexes of newly finished moves.
     pub done: BTreeSet<u32>,
-    /// Moves that go elsewhere, because a node died. An empty list marks a move that another change has overtaken.
+    /// The new target nodes of moves, by index. An empty list marks a move whose partition was deleted or reassigned by
+    /// another command.
     pub changed: BTreeMap<u32, Vec<NodeId>>,
     /// Moves to append to the plan.
     pub more: Vec<Move>,
@@ -162,8 +172,8 @@ impl Operation {
         (0..).zip(&self.moves).filter(|(place, _)| !self.done.contains(place))
     }
 
-    /// Whether this is a decommission whose node is still used. A topic can be created between the leader's last look
-    /// at the node and its command to finish. Releases below storage level 7 do not check this.
+    /// Whether this is a decommission whose node still holds a replica. A topic can be created between the leader's
+    /// last check of the node and its command to finish. The check applies from storage level 7 on.
     fn has_late_replica(&self, image: &Image) -> bool {
         image.settings.has(Level::V7) && matches!(self.kind, OperationKind::Decommission(node) if image.is_used(node))
     }
@@ -175,6 +185,7 @@ impl Operation {
         }
     }
 
+    /// Merges a progress report into the operation. A move that is reported twice counts once.
     fn take(&mut self, progress: Progress) {
         let Progress { id: _, done, changed, more, handed_over, note } = progress;
         for (place, to) in changed {
@@ -208,7 +219,8 @@ impl Image {
         self.operations.values().filter(|operation| !operation.state.is_end())
     }
 
-    /// The partitions of `node` that no other node may lead: they have no other replica, or only drained ones.
+    /// The partitions on `node` that no other node can lead, because all their other replicas, if any, are on drained
+    /// or decommissioned nodes.
     pub fn stranded_on(&self, node: NodeId) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex)> {
         let leads = move |other: NodeId| other != node && self.duty(other).is_none();
         let led = move |partition: &Partition| partition.wanted().map(|replica| replica.node()).any(leads);
@@ -217,6 +229,7 @@ impl Image {
     }
 }
 
+/// Applies a command for an operation. Returns the operation's id, or 0 if the command concerns no operation.
 pub(super) fn operate(image: &mut Image, operate: Operate, now_ms: i64) -> Result<u64, Error> {
     match operate {
         Operate::Start { token, kind, moves, total } => {
@@ -248,6 +261,8 @@ pub(super) fn operate(image: &mut Image, operate: Operate, now_ms: i64) -> Resul
 
 fn start_operation(image: &mut Image, start: Start, started_ms: i64) -> Result<u64, Error> {
     let Start { token, kind, moves, total, may_strand } = start;
+
+    // A retry carries the same token, and gets the id of the operation that the first attempt started.
     if let Some(known) = image.operations.values().find(|known| known.token == token) {
         return Ok(known.id);
     }
@@ -315,6 +330,7 @@ fn forget_operations(image: &mut Image) {
     }
 }
 
+/// Applies `change` to an unfinished operation. If the operation ends, truncates its list of moves to save space.
 fn change_operation(
     image: &mut Image,
     id: u64,
@@ -322,7 +338,7 @@ fn change_operation(
     change: impl FnOnce(&mut Operation),
 ) -> Result<u64, Error> {
     let reject = |message: String| Err(Error::new(Code::InvalidRequest, message));
-    // An ended operation keeps moves from storage level 3 on.
+    // Below storage level 3, an ended operation keeps none of its moves.
     let kept = if image.has_level3() { limits::OPERATION_MOVES_KEPT } else { 0 };
     let Some(operation) = image.operations.get_mut(&id) else {
         return reject(format!("there is no operation {id}"));
@@ -341,6 +357,7 @@ fn change_operation(
     Ok(id)
 }
 
+/// Returns a node to service, and cancels its unfinished drain or decommission.
 fn restore_node(image: &mut Image, node: NodeId, now_ms: i64) -> Result<u64, Error> {
     if image.duties.remove(&node).is_none() {
         return Err(Error::new(Code::InvalidRequest, format!("node {node} is already in service")));

@@ -1,4 +1,7 @@
-//! CreatePartitions: a topic only grows, and its records stay where they are.
+//! Adds partitions to a topic, with Kafka's CreatePartitions.
+//!
+//! The new partitions get the replication factor of the topic's first partition, and existing records stay where they
+//! are. A topic never loses partitions. Internal topics and the topics of queues cannot gain any.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,9 +23,9 @@ pub struct CreatePartitions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MorePartitions {
     pub topic: String,
-    /// Partitions afterwards.
+    /// The total number of partitions after the change.
     pub count: i32,
-    /// Replicas of each new partition, chosen by the client; none: the cluster chooses.
+    /// The nodes of each new partition, if the client chooses them. With `None`, the controller chooses.
     pub assignments: Option<Vec<Vec<NodeId>>>,
 }
 
@@ -40,6 +43,7 @@ fn grow_topic(image: &mut Image, more: &MorePartitions, loads: &mut Loads) -> Re
     let replication = topic.partitions.first().map_or(1, |partition| partition.wanted().count());
     let placed = match &more.assignments {
         None => {
+            // Place on a copy, so that a failure does not distort the loads for the command's other topics.
             let mut draft = loads.clone();
             let placed = draft.place(added, replication)?;
             *loads = draft;

@@ -1,6 +1,12 @@
-//! Places new replicas: live nodes first, then unused racks, then the least loaded nodes. Balances preferred leaders
-//! too. Deterministic: ties go to the lower node id, and the command's [`Terms`] say which nodes are dead.
-//! Invariant: dead nodes are never a majority of a placed partition, and never its preferred leader.
+//! Chooses the nodes for new replicas, and validates the assignments that clients choose themselves.
+//!
+//! Placement prefers live nodes, then racks that the partition does not use yet, then the nodes with the fewest
+//! replicas. Of the chosen live nodes, the one with the fewest preferred leaderships becomes the preferred leader.
+//!
+//! Every replica of the controller must reach the same result. Ties therefore go to the lower node id, and the command
+//! itself says, in its [`Terms`], which nodes are dead.
+//!
+//! Invariant: in a placement that the controller chooses, a majority and the preferred leader are alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,11 +44,11 @@ pub enum Placing {
     CreatePartitions(CreatePartitions),
     /// Kafka's AlterPartitionReassignments.
     AlterReplicas(AlterReplicas),
-    /// A node has lost its data directory and comes back with an empty one.
+    /// Registers the empty data directory of a node that has lost its previous one.
     ReplaceStore(Registration),
     /// Removes a node that is decommissioned and dead.
     RemoveNode(NodeId),
-    /// Exchanges, queues and bindings.
+    /// A change of the topology, which may create the topic of a queue.
     Topology(Box<TopologyCommand>),
 }
 
@@ -81,7 +87,7 @@ impl Loads {
         loads
     }
 
-    /// Counts a placement.
+    /// Adds one partition's replicas to the loads. The first node is the preferred leader.
     pub(super) fn add(&mut self, replicas: &[NodeId]) {
         for (place, node) in replicas.iter().enumerate() {
             self.add_to(*node, Held { replicas: 1, leaders: usize::from(place == 0) });
@@ -97,8 +103,8 @@ impl Loads {
         }
     }
 
-    /// Places `partitions` x `replication` replicas. Like Kafka's controller it counts registered nodes and uses dead
-    /// ones only when the living do not suffice; where Kafka asks for one living replica, Raft needs a majority.
+    /// Chooses `replication` nodes for each of `partitions` partitions. Like Kafka's controller, it uses dead nodes
+    /// only if there are too few live ones. Kafka needs one live replica, whereas Raft needs a live majority.
     pub(super) fn place(&mut self, partitions: usize, replication: usize) -> Result<Vec<Vec<NodeId>>, Error> {
         let (registered, alive) = (self.nodes.len(), self.nodes.values().filter(|load| !load.dead).count());
         let reject = |why: String| {
@@ -122,6 +128,7 @@ impl Loads {
         Ok(placed)
     }
 
+    /// Chooses the nodes of one partition, with the preferred leader first.
     fn place_one(&self, replication: usize) -> Result<Vec<NodeId>, Error> {
         let mut chosen = self.fill(Vec::new(), replication, (replication - 1) / 2)?;
         let leader = chosen.iter().enumerate().min_by_key(|(_, id)| (self.is_dead(**id), self.leaders(**id), **id));

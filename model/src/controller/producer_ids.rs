@@ -1,5 +1,7 @@
-//! Blocks of producer ids (KIP-730): a node asks for a block and gives its ids out by itself.
-//! Invariant: an id is in one block only, whatever becomes of the node that took it.
+//! Allocates blocks of producer ids (KIP-730). A node requests a block, and assigns its ids to producers without
+//! contacting the controller again.
+//!
+//! Invariant: blocks never overlap, even if a node crashes before it has used its block.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +14,7 @@ use crate::planted::{self, Bug};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllocateProducerIds {
     pub node: NodeId,
-    /// How many; [`limits::PRODUCER_ID_BLOCK`] is usual.
+    /// The number of ids, usually [`limits::PRODUCER_ID_BLOCK`].
     pub count: i64,
 }
 

@@ -1,5 +1,10 @@
-//! The table of quotas: who is limited, in what, and which entry holds for a client.
-//! Invariant: the table has no entry without a value. Values are thousandths, since named types hold no floats.
+//! Stores Kafka's client quotas, RabbitMQ's limits for users and virtual hosts, and disk quotas, all in one table.
+//!
+//! An entry maps an *entity*, such as a user, to its limits. Several entries can match a client, and the most specific
+//! one applies. The controller only stores the table; the nodes enforce it. Values are stored as integer thousandths,
+//! because the stored format has no floating-point numbers.
+//!
+//! Invariant: every entry has at least one value.
 mod change;
 mod disk;
 mod section;
@@ -15,17 +20,18 @@ pub use change::QuotaChange;
 pub use disk::DiskTenants;
 pub(super) use section::{drop_limits_of, set_quotas};
 
-/// The stored value of 1.
+/// The stored form of the value 1, since values are stored in thousandths.
 pub const QUOTA_UNIT: u64 = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum QuotaName {
     Named(String),
-    /// Everyone without an entry, each with a meter of its own.
+    /// Matches every name that has no entry of its own. Each name is measured separately.
     Default,
 }
 
-/// Whom an entry limits: a user, a client id or both; or an address; or a virtual host; or a topic prefix.
+/// The subject of a quota: a user, a client id, a user with a client id, an IP address, a virtual host or a topic
+/// prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -36,7 +42,7 @@ pub struct QuotaEntity {
     pub ip: Option<QuotaName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<String>,
-    /// Storage level 6.
+    /// Requires storage level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_prefix: Option<String>,
 }
@@ -55,7 +61,7 @@ impl QuotaEntity {
     }
 }
 
-/// As in `user 'ann', the default client id`.
+/// Formats the entity for messages, such as `user 'ann', the default client id`.
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let vhost = self.vhost.clone().map(QuotaName::Named);
@@ -80,13 +86,13 @@ pub enum QuotaKey {
     ProducerByteRate,
     ConsumerByteRate,
     ControllerMutationRate,
-    /// Kept and shown, without an effect.
+    /// Stored and reported for compatibility with Kafka, but not enforced.
     RequestPercentage,
     ConnectionCreationRate,
     MaxConnections,
     MaxChannels,
     MaxQueues,
-    /// Storage level 6.
+    /// Requires storage level 6.
     MaxDiskBytes,
 }
 
@@ -127,15 +133,16 @@ impl QuotaKey {
     }
 }
 
-/// In thousandths.
+/// The limits of one entity, in thousandths.
 pub type QuotaValues = BTreeMap<QuotaKey, u64>;
 
-/// A stored value as clients see it. The largest stands for Java's `Long.MAX_VALUE`, which people use for "no limit".
+/// Converts a stored value to the number that clients see. The largest value stands for Java's `Long.MAX_VALUE`, which
+/// is commonly used for "no limit".
 pub fn quota_value(thousandths: u64) -> f64 {
     if thousandths == u64::MAX { i64::MAX as f64 } else { thousandths as f64 / QUOTA_UNIT as f64 }
 }
 
-/// Stored as a list, since the keys of a JSON object are strings.
+/// The table of quotas. It is serialized as a list, because the keys of a JSON object must be strings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas(BTreeMap<QuotaEntity, QuotaValues>);
 
@@ -160,13 +167,13 @@ impl Quotas {
         self.0.iter()
     }
 
-    /// The thousandths that exactly this entity has.
+    /// The value, in thousandths, that is set for exactly this entity. Default entries are not consulted.
     pub fn get(&self, entity: &QuotaEntity, key: QuotaKey) -> Option<u64> {
         self.0.get(entity)?.get(&key).copied()
     }
 
-    /// The entry that holds for a client, and its thousandths. The order is Kafka's: the user, the default user, no
-    /// user; and within each the client id, the default id, none.
+    /// The entry that applies to a client, and its value in thousandths. The precedence is Kafka's: the named user, the
+    /// default user, then no user; and for each of these the named client id, the default id, then no id.
     pub fn of_client(&self, user: &str, client_id: &str, key: QuotaKey) -> Option<(QuotaEntity, u64)> {
         let with_user = |user: Option<QuotaName>| {
             choices(client_id).map(|client_id| QuotaEntity { user: user.clone(), client_id, ..QuotaEntity::default() })
@@ -174,7 +181,7 @@ impl Quotas {
         self.first(choices(user).into_iter().flat_map(with_user), key)
     }
 
-    /// The entry that limits the new connections of an address, and its thousandths.
+    /// The entry that limits the connection rate of an IP address, and its value in thousandths.
     pub fn of_address(&self, ip: &str) -> Option<(QuotaEntity, u64)> {
         let entities = choices(ip).map(|ip| QuotaEntity { ip, ..QuotaEntity::default() });
         self.first(entities.into_iter(), QuotaKey::ConnectionCreationRate)
@@ -199,7 +206,7 @@ impl Quotas {
     }
 }
 
-/// The parts of an entity that match `name`, the closest first.
+/// The values of an entity's field that match `name`, the most specific first.
 fn choices(name: &str) -> [Option<QuotaName>; 3] {
     [Some(QuotaName::Named(name.to_owned())), Some(QuotaName::Default), None]
 }

@@ -30,9 +30,9 @@ use crate::ids::{GroupId, NodeId, ReplicaId};
 pub use survey::{LogPosition, NodeSurvey, RecoveryRecord, StoredReplica, Survey};
 
 // The lost nodes may have continued as a majority of their own. Each counter skips more than they can have used.
-/// Raft indexes of the controller and of a coordinator shard, whose commands use their index as a version.
+/// The Raft indexes that the controller and a coordinator shard skip. Their commands use the index as a version.
 pub const INDEXES_SKIPPED: u64 = 1 << 30;
-/// Terms are Kafka's leader epochs, which have only 31 bits.
+/// Raft terms skip less than the other counters, because they serve as Kafka's leader epochs, which have only 31 bits.
 const TERMS_SKIPPED: u64 = 100_000;
 const VERSIONS_SKIPPED: u64 = 1 << 30;
 const GROUPS_SKIPPED: u32 = 1 << 20;
@@ -57,13 +57,13 @@ pub enum PlanError {
     NotRegistered(NodeId),
 }
 
-/// What a recovery does.
+/// The plan of a recovery: the nodes to remove, the outcome of each affected partition, and the recovered metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The nodes to remove. Nodes that were already removed are left out.
     pub lost: BTreeSet<NodeId>,
     pub survivors: BTreeSet<NodeId>,
-    /// False if an earlier recovery has done everything.
+    /// False if an earlier recovery has already done all the work.
     pub is_needed: bool,
     /// The affected partitions, in the order of their Raft groups.
     pub logs: Vec<LogPlan>,
@@ -71,7 +71,7 @@ pub struct Plan {
     pub metadata: Snapshot,
 }
 
-/// What happens to one partition.
+/// The recovery plan for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPlan {
     pub group: GroupId,
@@ -103,11 +103,11 @@ pub struct Installation {
     pub last: LogPosition,
     pub voters: BTreeSet<ReplicaId>,
     pub learners: BTreeSet<ReplicaId>,
-    /// See [`RecoveryRecord::forced`].
+    /// The groups that may have lost writes. See [`RecoveryRecord::forced`].
     pub forced: BTreeMap<GroupId, u64>,
-    /// See [`RecoveryRecord::emptied`].
+    /// The groups that restart with an empty log. See [`RecoveryRecord::emptied`].
     pub emptied: BTreeSet<GroupId>,
-    /// See [`RecoveryRecord::unknown`].
+    /// The groups on surviving disks that the metadata does not know. See [`RecoveryRecord::unknown`].
     pub unknown: BTreeSet<GroupId>,
 }
 
@@ -161,8 +161,8 @@ impl Plan {
         Ok(Self { lost, survivors, is_needed, logs, installation, metadata: recovered.snapshot() })
     }
 
-    /// The replicas to force, by a `survey` that was taken after the installation. Only a partition that has no
-    /// majority in both surveys is forced.
+    /// Selects the replicas that become the only voters of their partitions. `survey` must be taken after the metadata
+    /// was installed. A partition is forced only if it lacks a majority in both the first survey and this one.
     pub fn forced_replicas(&self, survey: &Survey) -> Vec<ForcedReplica> {
         let mut forced = Vec::new();
         for log in self.logs.iter().filter(|log| log.outcome != LogOutcome::Intact) {
@@ -234,7 +234,8 @@ fn deleted_logs(before: &Image, after: &Image) -> Vec<LogPlan> {
     deleted.flat_map(|topic| &topic.partitions).map(|partition| plan(partition.group)).collect()
 }
 
-/// `forced` lists the forced partitions, and the groups that an unfinished recovery has forced.
+/// Chooses the voters and learners of the recovered controller, and the log id of its snapshot. `forced` lists the
+/// forced partitions, and the groups that an unfinished recovery has forced.
 fn plan_controller(
     image: &Image,
     survivors: &BTreeSet<NodeId>,
@@ -277,6 +278,7 @@ fn retire_nodes(image: &mut Image, terms: &Terms) {
     image.founders = image.founders.min(image.nodes.len() as u32);
 }
 
+/// Advances the counters beyond every value that the lost nodes may have used.
 fn skip_ids(image: &mut Image, unknown: &BTreeSet<GroupId>) {
     let highest = unknown.last().map_or(image.next_group, |group| image.next_group.max(*group));
     image.next_group = GroupId(highest.0.saturating_add(GROUPS_SKIPPED));

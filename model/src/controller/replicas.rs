@@ -1,7 +1,16 @@
 //! Reassigns the replicas of a partition, with the fields of KRaft's PartitionRecord (replicas, adding, removing).
-//! The partition's leader changes its Raft membership and reports the result, which finishes the reassignment.
-//! Invariants: a replica id is given once in a group; no replica is dropped before the change that removes it is
-//! finished.
+//!
+//! The controller decides where the replicas belong, but only the partition's leader can change its Raft membership. A
+//! reassignment therefore has three steps:
+//!
+//! 1. [`AlterReplicas`] records the target replicas, and keeps the old replicas in the placement.
+//! 2. The partition's leader sees the new placement, and changes the membership of its Raft group.
+//! 3. The leader sends [`ReportReplicas`]. If its voters are the targets, the controller drops the other replicas.
+//!
+//! A replica id consists of the node id and the placement revision that added the replica. A replica that is rebuilt on
+//! the same node is thus a new Raft member, and is not mistaken for the one whose log was lost.
+//!
+//! Invariants: a replica id is never reused in a group, and a replica stays until its removal has finished.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +26,9 @@ use crate::planted::{self, Bug};
 /// Placement of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
-    /// Its Raft group.
+    /// The Raft group that replicates the partition.
     pub group: GroupId,
-    /// Placement revision: 1 at creation, one more with every change of the replicas that is asked for.
+    /// The version of this placement. It starts at 1, and increases with every requested change of the replicas.
     pub revision: u32,
     /// Every replica: the preferred leader, then the other target replicas, then the replicas being removed.
     pub replicas: Vec<ReplicaId>,
@@ -30,7 +39,8 @@ pub struct Partition {
     /// Whether a change is in progress. A cancelled change stays in progress until the leader reports, since the leader
     /// may already have changed the membership.
     pub is_changing: bool,
-    /// Whether a change was ever finished: until then the first replicas may still have to found the group.
+    /// Whether a reassignment has ever finished. Until then, the initial replicas may still have to bootstrap the
+    /// group.
     pub is_settled: bool,
 }
 
@@ -42,7 +52,8 @@ impl Partition {
         Partition { group, revision: 1, replicas, adding, removing, is_changing: false, is_settled: false }
     }
 
-    /// The nodes that hold it, the preferred leader first; Kafka's `replicas`, which names those being removed too.
+    /// The nodes that hold the partition, the preferred leader first. Like Kafka's `replicas`, the list includes the
+    /// nodes that are being removed.
     pub fn nodes(&self) -> Vec<NodeId> {
         distinct(self.replicas.iter().copied())
     }
@@ -52,7 +63,7 @@ impl Partition {
         self.replicas.iter().copied().filter(|replica| !self.removing.contains(replica))
     }
 
-    /// The replicas that there were before the change under way; asking for these again cancels it.
+    /// The replicas from before the reassignment in progress. Making them the targets cancels the reassignment.
     pub fn before(&self) -> impl Iterator<Item = ReplicaId> {
         self.replicas.iter().copied().filter(|replica| !self.adding.contains(replica))
     }
@@ -62,7 +73,7 @@ impl Partition {
         self.replicas.iter().any(|replica| replica.node() == node)
     }
 
-    /// The replica that `node` should run: the newest, since an older one there is beyond repair.
+    /// The replica that `node` should run. If the node has two, this is the newer one, which replaces the broken one.
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.replicas.iter().copied().filter(|replica| replica.node() == node).max()
     }
@@ -92,12 +103,13 @@ impl Partition {
         replica
     }
 
-    /// The replicas on `nodes`, new ones where there is none.
+    /// The target replicas for `nodes`: a node's existing replica, or else a new one.
     fn on(&self, nodes: &[NodeId]) -> Vec<ReplicaId> {
         nodes.iter().map(|node| self.replica_on(*node).unwrap_or_else(|| self.fresh(*node))).collect()
     }
 
-    /// Replaces the wanted replica on `node` by a new one on the same node. False if none is wanted there.
+    /// Replaces the target replica on `node` with a new replica on the same node. Returns false if `node` is not a
+    /// target.
     pub(super) fn renew(&mut self, node: NodeId) -> bool {
         let mut wanted: Vec<ReplicaId> = self.wanted().collect();
         let Some(replica) = wanted.iter_mut().find(|replica| replica.node() == node) else { return false };
@@ -106,7 +118,8 @@ impl Partition {
         true
     }
 
-    /// Whether the original replicas keep a majority without `node` and without the replicas that are being renewed.
+    /// Whether the replicas from before the reassignment keep a majority without `node`, and without the replicas that
+    /// are being rebuilt.
     pub(super) fn outlives(&self, node: NodeId) -> bool {
         let is_there = |replica: &ReplicaId| self.replica_on(replica.node()) == Some(*replica);
         let others = self.before().filter(|replica| replica.node() != node && is_there(replica));
@@ -129,7 +142,7 @@ fn distinct(replicas: impl Iterator<Item = ReplicaId>) -> Vec<NodeId> {
     nodes
 }
 
-/// The command: Kafka's AlterPartitionReassignments (KIP-455), and repairs.
+/// Starts or cancels reassignments, as Kafka's AlterPartitionReassignments does (KIP-455), or rebuilds replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterReplicas {
     pub changes: Vec<ReplicaChange>,
@@ -165,7 +178,7 @@ pub struct ReportReplicas {
     pub group: GroupId,
     /// The placement revision that the leader acted on.
     pub revision: u32,
-    /// Its voters; there are no other members.
+    /// The committed voters. The leader reports only when the group has no other members.
     pub voters: BTreeSet<ReplicaId>,
 }
 
@@ -199,6 +212,8 @@ fn alter_partition(
                 return Err(Error::new(Code::InvalidReplicationFactor, message));
             }
             let wanted = partition.on(nodes);
+
+            // A repeated request keeps the revision, so that it does not invalidate the leader's report.
             if partition.wanted().eq(wanted.iter().copied()) {
                 return Ok(());
             }
@@ -230,7 +245,7 @@ fn alter_partition(
     Ok(())
 }
 
-/// Puts a changed placement in the place of the old one.
+/// Stores the new placement of one partition in the image.
 pub(super) fn replace(image: &mut Image, topic: &Topic, index: PartitionIndex, partition: Partition) {
     let holders: BTreeSet<&ReplicaId> = partition.replicas.iter().collect();
     check!(holders.len() == partition.replicas.len(), PlacementDistinct, "{partition:?}");
@@ -241,7 +256,7 @@ pub(super) fn replace(image: &mut Image, topic: &Topic, index: PartitionIndex, p
     image.put_topic(changed);
 }
 
-/// Whether the report finished a change.
+/// Finishes a reassignment if the leader reports the target replicas for the current revision. Returns whether it did.
 pub(super) fn report_replicas(image: &mut Image, report: &ReportReplicas) -> bool {
     let Some((topic, index)) = image.partition_of_group(report.group) else { return false };
     let (topic, Some(partition)) = (topic.clone(), topic.partition(index)) else { return false };

@@ -1,6 +1,9 @@
-//! Removed nodes. Their ids may be used again, but only with a new data directory.
-//! Invariant: a reused id gets an incarnation that it never had. Recent removals are kept in full; of older removals
-//! only the highest incarnation is kept.
+//! Removes nodes from the cluster, and remembers them so that a removed node cannot return with its old data.
+//!
+//! A node can be removed once it is decommissioned, dead and without replicas. Its id may be used again, but only with
+//! a new data directory. Recent removals are kept in full; of older removals, only the highest incarnation is kept.
+//!
+//! Invariant: a reused node id gets an incarnation that it never had, so its controller replica is a new Raft member.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,9 +20,9 @@ use crate::limits::RETIRED_NODES_KEPT;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retired {
     pub node: NodeId,
-    /// Its last data directory.
+    /// The id of the node's last data directory.
     pub store: StoreId,
-    /// How many data directories it had had.
+    /// The node's last incarnation.
     pub incarnation: u32,
 }
 
@@ -48,7 +51,7 @@ impl Retirements {
         self.known.iter().any(|retired| retired.node == node)
     }
 
-    /// The incarnation of a node that registers under this id, which no registered node has.
+    /// The incarnation for a new node with this id, which is higher than that of any removed node with the same id.
     pub(super) fn next_incarnation(&self, node: NodeId) -> u32 {
         let known = self.known.iter().filter(|retired| retired.node == node).map(|retired| retired.incarnation);
         known.max().unwrap_or(self.forgotten) + 1

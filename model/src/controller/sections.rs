@@ -1,5 +1,10 @@
-//! The part of the image that is stored with field names, so that it can grow (ADR 019).
-//! Invariant: only commands of storage level 4 or above change it, so the snapshots of lower levels lose nothing.
+//! The extensible part of the image, with one *section* for each subject (ADR 019).
+//!
+//! The rest of the image is encoded by position, so it cannot gain fields. The sections are encoded with field names,
+//! and a field that has its default value is omitted. An older release can thus read the snapshot until the field is
+//! used.
+//!
+//! Invariant: only commands of storage level 4 or above change the sections, so snapshots of lower levels lose nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,38 +21,39 @@ use crate::named::is_default;
 /// One field for each subject. Snapshots, backups, digests and the size of the image include every field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sections {
-    /// The storage level at which the cluster was founded; `None` if that was below 4.
+    /// The storage level at which the cluster was bootstrapped, or `None` if that level was below 4.
     #[serde(default, skip_serializing_if = "is_default")]
     pub founded_at: Option<i16>,
-    /// The policies whose delivery limit spares classic queues, as virtual host and name.
+    /// The virtual host and name of each policy whose delivery limit does not apply to classic queues.
     #[serde(default, skip_serializing_if = "is_default")]
     pub policies_sparing_classic: BTreeSet<(String, String)>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub security: Arc<Security>,
-    /// The queues that are streams, by the number of their Raft group.
+    /// The protocol that created each stream, by the stream's Raft group id. A queue without an entry is not a stream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams: Arc<BTreeMap<u32, Origin>>,
-    /// Whether a new queue of the type `stream` is a stream.
+    /// Whether declaring a new queue of the type `stream` creates a stream, and not an ordinary queue.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams_enabled: bool,
-    /// The rules of the streams that listen to subjects, and of Redis' strings, by the number of their Raft group.
+    /// The subjects and limits of the NATS streams and of the log of Redis strings, by Raft group id.
     #[serde(default, skip_serializing_if = "is_default")]
     pub subject_streams: Arc<BTreeMap<u32, Arc<SubjectStream>>>,
     /// `None` until the archive is first turned on. Storage level 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub archive: Option<ArchiveSettings>,
-    /// Storage level 5.
+    /// Requires storage level 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub quotas: Arc<Quotas>,
-    /// By name. Storage level 6.
+    /// The migrations from other brokers, by name. Requires storage level 6.
     #[serde(default, skip_serializing_if = "is_default")]
     pub migrations: BTreeMap<String, Arc<Migration>>,
 }
 
-/// How often the archive gets a point, and how far back its points reach. Its place is a setting of the nodes.
+/// How often the archive gets a restore point, and how long it keeps them. The archive's location is a node setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveSettings {
-    /// The rest outlasts `off`, or the next `on` would prune by the default.
+    /// Turning the archive off keeps the other fields. Otherwise, turning it on again would delete restore points
+    /// according to the default retention.
     pub is_on: bool,
     pub every_ms: u64,
     pub keep_ms: u64,
@@ -64,7 +70,7 @@ impl Image {
     }
 }
 
-/// Tells whether the settings have changed.
+/// Stores the archive settings, and returns whether they changed.
 pub(super) fn set_archive(image: &mut Image, settings: ArchiveSettings) -> bool {
     let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
     sections.archive.replace(settings) != Some(settings)

@@ -1,6 +1,11 @@
-//! Who may connect and do what: the users, their rules, the cluster's certificate authority, and the switches.
-//! Invariants: a cluster without any of them is open, as before storage level 4; `changes` rises with every change.
-//! Never computes a hash or a key: the proposer does, so no password is ever in the log.
+//! The metadata for authentication and authorization: users, permissions, the cluster's certificate authority (CA), and
+//! the *switches* that require TLS, authentication and authorization.
+//!
+//! All protocols share one set of users. Two lists hold their permissions: Kafka's ACLs, and *grants*, which are
+//! RabbitMQ's permissions per virtual host. The controller stores this state, and each node checks requests against its
+//! own image. The proposer computes all hashes and keys, so the Raft log never contains a password.
+//!
+//! Invariants: with the default state, the cluster serves every client. `Security::changes` increases with each change.
 
 mod acl;
 mod change;
@@ -27,10 +32,10 @@ pub use rules::Rules;
 pub(super) use section::{drop_grants_in, secure};
 pub use user::{Algorithm, Nkey, Password, Role, SaltedHash, ScramKeys, TokenBinding, User, check_user_name};
 
-/// The section of the image.
+/// The security state of the cluster, which is one section of the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Security {
-    /// How many changes were made.
+    /// The number of security changes so far.
     pub changes: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub switches: Switches,
@@ -38,10 +43,10 @@ pub struct Security {
     pub users: BTreeMap<String, Arc<User>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub rules: Rules,
-    /// Signs the certificates of the nodes.
+    /// The CA that signs the nodes' certificates.
     #[serde(default, skip_serializing_if = "is_default")]
     pub authority: Option<Authority>,
-    /// Takes the place of `authority` once the clients trust it.
+    /// During a rotation, the CA that replaces `authority` once the clients trust it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub next_authority: Option<Authority>,
 }
@@ -65,21 +70,22 @@ pub struct Switches {
     pub login_required: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub authorization: Authorization,
-    /// A closed cluster also rejects what lacks only a strict permission (ADR 021). Storage level 5.
+    /// Whether the mode `Closed` also enforces the *strict* permissions, which release 0.2.0 does not require (ADR
+    /// 021). Requires storage level 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_strict: bool,
 }
 
-/// What becomes of a request that no rule allows.
+/// The authorization mode, which decides what happens to a request that no ACL or grant allows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Authorization {
-    /// It is served.
+    /// The request is served.
     #[default]
     Open,
-    /// It is served, and listed.
+    /// The request is served, and its missing permission is recorded for the operator.
     Watch,
-    /// It is rejected.
+    /// The request is rejected.
     Closed,
 }
 
@@ -94,12 +100,13 @@ impl Authorization {
 }
 
 impl Switches {
-    /// Closing leaves `login_required` as it is, so that one command goes all the way back.
+    /// Whether clients must authenticate. The mode `Closed` implies this without setting `login_required`, so that one
+    /// command can undo the change of mode completely.
     pub fn requires_login(self) -> bool {
         self.login_required || self.authorization == Authorization::Closed
     }
 
-    /// Whether the cluster is closed, and yet serves what lacks only a strict permission.
+    /// Whether authorization is enforced, except for the strict permissions.
     pub fn is_lenient(self) -> bool {
         self.authorization == Authorization::Closed && !self.is_strict
     }
@@ -108,9 +115,9 @@ impl Switches {
 /// A certificate authority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
-    /// The common name in its certificate.
+    /// The common name in the CA's certificate.
     pub name: String,
-    /// In PEM, like the key.
+    /// The CA's certificate. Both the certificate and the key are in PEM format.
     pub certificate: String,
     pub key: Secret,
 }

@@ -18,11 +18,11 @@ pub struct ShareSettings {
     pub reset: OffsetReset,
     pub lock_ms: i64,
     pub delivery_limit: u32,
-    /// Of one partition.
+    /// The most records that the group may have locked in one partition.
     pub locks_max: u64,
     pub reads_uncommitted: bool,
     pub can_renew: bool,
-    /// As it is set, whether or not [`Image::takes_share_letters`].
+    /// The configured dead-letter topic, even if [`EffectiveConfigs::takes_share_letters`] is false for it.
     pub dead_letter_topic: Option<String>,
     pub letters_have_value: bool,
     pub ordered_by: Option<OrderedBy>,
@@ -39,7 +39,7 @@ impl EffectiveConfigs<'_> {
             max_ms: value(RETRY_BACKOFF_MAX).parse().unwrap_or(0),
         };
         ShareSettings {
-            // Any text is taken below storage level 5. Reading too much loses nothing.
+            // Below storage level 5, an invalid value can be stored. Starting at the earliest offset loses no record.
             reset: value(OFFSET_RESET).parse().unwrap_or(OffsetReset::Earliest),
             lock_ms: value("share.record.lock.duration.ms").parse().unwrap_or(i64::MAX),
             delivery_limit: value("share.delivery.count.limit").parse().unwrap_or(u32::MAX),
@@ -54,8 +54,8 @@ impl EffectiveConfigs<'_> {
         }
     }
 
-    /// How long a silent member stays. A value that was stored below storage level 5, or a changed default, may not
-    /// outlast the time between two heartbeats, and would expel every member.
+    /// The session timeout of a share group. A value stored below storage level 5, or a changed default, may not exceed
+    /// the heartbeat interval, which would expel every member. In that case, the timeout is two heartbeat intervals.
     pub fn share_session_ms(self, group: &str, coordinator: NodeId) -> i64 {
         let number = |name: &str| self.group_value(group, name, Some(coordinator)).parse::<i64>().unwrap_or(0);
         let (session, heartbeat) = (number("share.session.timeout.ms"), number("share.heartbeat.interval.ms"));

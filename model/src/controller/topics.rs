@@ -1,5 +1,10 @@
-//! CreateTopics and DeleteTopics: names, counts and configs as Kafka checks them.
-//! Invariant: a topic id and the Raft groups of its partitions are never used again.
+//! Creates and deletes topics, with Kafka's CreateTopics and DeleteTopics and Kafka's rules for validation.
+//!
+//! A creation validates the name and the configs, places the replicas, and gives each partition a new Raft group. It
+//! changes only the metadata; each node opens or deletes its replicas when it sees the new image. The proposer chooses
+//! the topic id, which lets the controller recognize a retry, even if the topic was recently deleted.
+//!
+//! Invariant: a topic id and the Raft group ids of its partitions are never reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +21,7 @@ use crate::{check, limits};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopics {
-    /// At most [`limits::AUTO_CREATED_PER_ENTRY_MAX`] when `auto`.
+    /// An auto-creation creates at most [`limits::AUTO_CREATED_PER_ENTRY_MAX`] of these topics.
     pub topics: Vec<NewTopic>,
     pub validate_only: bool,
     /// Whether this is an auto-creation.
@@ -26,13 +31,13 @@ pub struct CreateTopics {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTopic {
     pub name: String,
-    /// Random, chosen by the proposer.
+    /// A random id that the proposer chooses.
     pub id: TopicId,
-    /// -1 for the default.
+    /// The number of partitions, or -1 for the default.
     pub partitions: i32,
-    /// -1 for the default.
+    /// The replication factor, or -1 for the default.
     pub replication: i16,
-    /// Replicas by partition, chosen by the client; empty: the cluster chooses.
+    /// The nodes of each partition, if the client chooses them. If the map is empty, the controller chooses.
     pub assignments: BTreeMap<i32, Vec<NodeId>>,
     /// Values that differ from the defaults.
     pub configs: Configs,
@@ -94,13 +99,13 @@ pub fn check_topic_name(name: &str) -> Result<(), Error> {
 }
 
 impl Image {
-    /// Partitions of a topic made without a count.
+    /// The number of partitions that a topic gets if its creator specifies none.
     pub fn default_partitions(&self) -> i32 {
         self.configs().broker_value("num.partitions", None).parse().unwrap_or(limits::DEFAULT_PARTITIONS)
     }
 
-    /// The configured replication factor, capped at the number of nodes. Founders count before they register, so that a
-    /// topic created during startup does not stay under-replicated.
+    /// The configured replication factor, capped at the number of nodes. The cluster's initial nodes count even before
+    /// they register, so that a topic created during startup does not stay under-replicated.
     pub fn default_replication(&self) -> usize {
         replication_by(self, "default.replication.factor")
     }
@@ -140,7 +145,7 @@ fn create_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<C
     add_topic(image, new, loads)
 }
 
-/// Places and adds a topic whose name, id and configs are known to be good.
+/// Places and adds a topic. The caller has validated its name, id and configs.
 pub(super) fn add_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
     let placed = match new.assignments.is_empty() {
         true => place_topic(image, &new, loads)?,
@@ -196,6 +201,8 @@ fn place_topic(image: &Image, new: &NewTopic, loads: &mut Loads) -> Result<Vec<V
             return Err(Error::new(Code::InvalidReplicationFactor, message));
         }
     };
+
+    // Place on a copy, so that a failure does not distort the loads for the command's other topics.
     let mut draft = loads.clone();
     let placed = draft.place(partitions as usize, replication)?;
     *loads = draft;
@@ -220,13 +227,13 @@ pub(super) fn assign_groups(
     Ok(numbered)
 }
 
-/// The replication factor in `key`, capped as in [`Self::default_replication`].
+/// The replication factor in the broker config `key`, capped as in [`Image::default_replication`].
 pub(super) fn replication_by(image: &Image, key: &str) -> usize {
     let nodes = image.nodes.len().max(image.founders as usize);
     replication_wanted(image, key).min(nodes).max(1)
 }
 
-/// The replication factor in `key`, without the cap.
+/// The replication factor in the broker config `key`, which may exceed the number of nodes.
 pub(super) fn replication_wanted(image: &Image, key: &str) -> usize {
     image.configs().broker_value(key, None).parse().unwrap_or(limits::DEFAULT_REPLICATION)
 }

@@ -1,8 +1,12 @@
-//! The exchanges, queues and bindings of each virtual host. A queue is a topic with one partition.
+//! The topology: RabbitMQ's virtual hosts, with their exchanges, queues, bindings and policies.
+//!
+//! A queue is stored in a topic with one partition, so it is placed and replicated like any other partition. A stream
+//! is a queue whose consumers only read. A [`TopologyCommand`] makes one change in one virtual host. As in AMQP,
+//! declaring an existing object succeeds if the settings are equivalent, so a declaration can be retried.
 //!
 //! The way a log was created determines its *kind*: topic, queue, RabbitMQ stream, Redis stream, JetStream stream or
-//! bucket (`kinds`). One table says which operations apply to which kind (`operations`). The core consults that table,
-//! and each protocol only translates a rejection into its own error.
+//! bucket (`kinds`). One table says which operations apply to which kind (`operations`). Shared code consults that
+//! table, and each protocol only translates a rejection into its own error.
 //!
 //! Redis strings are one more kind, and are all stored in one hidden log (`strings`, ADR 030). `Image::topic` omits its
 //! topic, and its stream belongs to no virtual host, so no client can find the log by name. Code that manages replicas
@@ -62,11 +66,11 @@ pub use strings::PutStrings;
 pub use subjects::{PutStream, SUBJECTS_EXCHANGE, SubjectStream};
 pub use vhosts::VhostMetadata;
 
-/// The virtual host that is always there.
+/// The default virtual host, which cannot be deleted.
 pub const DEFAULT_VHOST: &str = "/";
-/// Only the server gives names with this prefix.
+/// The prefix that is reserved for the names of server-defined queues and exchanges.
 pub const RESERVED: &str = "amq.";
-/// How the name of a queue begins when the server chooses it; a random id follows.
+/// The prefix of a server-generated queue name. A random id follows it.
 pub const GENERATED: &str = "amq.gen-";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,13 +79,13 @@ pub struct TopologyCommand {
     pub change: TopologyChange,
 }
 
-/// One change. Variants are only ever added at the end: their order is on disk.
+/// One change of the topology. Add new variants only at the end, because the Raft log stores a variant's position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopologyChange {
     DeclareQueue(NewQueue),
     DeleteQueue {
         name: String,
-        /// If a topic is given, a later queue of the same name is not deleted.
+        /// If set, the queue must have this topic. This protects a newer queue with the same name.
         topic: Option<TopicId>,
     },
     DeclareExchange {
@@ -90,7 +94,7 @@ pub enum TopologyChange {
     },
     DeleteExchange {
         name: String,
-        /// Rejected if it is the source of a binding.
+        /// If set, the deletion is rejected while the exchange is the source of a binding.
         if_unused: bool,
     },
     Bind(Binding),
@@ -98,7 +102,7 @@ pub enum TopologyChange {
     /// Deletes the exclusive queues of a node.
     DropOwned {
         node: NodeId,
-        /// The boot id whose queues stay.
+        /// The boot id of the node's process whose queues are kept, if any.
         but: Option<u64>,
     },
     AddVhost,
@@ -117,23 +121,24 @@ pub enum TopologyChange {
     DeclareExchangeAs(String, ExchangeSpec, Args),
     /// [`TopologyChange::SetPolicy`] with the definition as it was given. Storage level 3.
     SetPolicyAs(String, Policy, Args),
-    /// [`TopologyChange::AddVhost`] that also sets the metadata, of an existing virtual host too. Storage level 3.
+    /// Creates a virtual host if it is missing, and sets its metadata. Requires storage level 3.
     AddVhostAs(VhostMetadata),
-    /// [`TopologyChange::SetPolicyAs`] whose delivery limit spares classic queues, unless the policy is stored
-    /// unchanged with a limit for all. Storage level 4.
+    /// [`TopologyChange::SetPolicyAs`] with a delivery limit that does not apply to classic queues. An existing policy
+    /// that is set again unchanged keeps its behavior. Requires storage level 4.
     SetPolicySparingClassic(String, Policy, Args),
-    /// [`TopologyChange::DeclareQueueAs`] that is rejected where the queue would take over a topic. Storage level 4.
+    /// [`TopologyChange::DeclareQueueAs`] that is rejected if the new queue would use an existing topic. Requires
+    /// storage level 4.
     DeclareQueueApart(NewQueue, Args),
-    /// Storage level 4.
+    /// Creates a stream unless it exists. Requires storage level 4.
     DeclareStream(NewStream),
-    /// Storage level 4.
+    /// Creates or updates a NATS stream. Requires storage level 4.
     PutStream(Named<PutStream>),
-    /// Makes [`SUBJECTS_EXCHANGE`] if it is missing. Storage level 4.
+    /// Creates [`SUBJECTS_EXCHANGE`] if it is missing. Requires storage level 4.
     AddSubjectsExchange,
-    /// The command's virtual host does not count. Storage level 5.
+    /// Creates or updates the log of Redis strings, and ignores the command's virtual host. Requires storage level 5.
     PutStrings(Named<PutStrings>),
-    /// Sets a policy within the higher limit on policies. A delivery limit spares classic queues, as with
-    /// [`TopologyChange::SetPolicySparingClassic`]. Storage level 6.
+    /// Sets a policy, and allows more policies per virtual host than the older variants do. A delivery limit does not
+    /// apply to classic queues, as with [`TopologyChange::SetPolicySparingClassic`]. Requires storage level 6.
     PutPolicy(String, Policy, Args),
 }
 
@@ -142,13 +147,13 @@ pub enum TopologyChange {
 pub struct NewQueue {
     pub name: String,
     pub spec: QueueSpec,
-    /// The id of its topic if it is new: random, chosen by the proposer.
+    /// The id for the queue's topic, if one must be created. The proposer chooses it at random.
     pub topic: TopicId,
     /// Whether the server generated the name, which may then begin with [`RESERVED`].
     pub server_named: bool,
 }
 
-/// A repeated declaration must have the same settings.
+/// The declared settings of a queue. A repeated declaration must have equivalent settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueSpec {
     /// The flag as declared. It does not affect how the queue is stored.
@@ -158,11 +163,12 @@ pub struct QueueSpec {
     /// The queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
     pub arguments: Arguments,
-    /// The arguments as the client gave them, unknown ones too; never compared.
-    /// `None` if it was declared below storage level 3.
+    /// The arguments as the client sent them, including unknown ones. The state machine ignores them when it compares
+    /// declarations. `None` if the queue was declared below storage level 3.
     #[serde(skip)]
     pub declared: Option<Args>,
-    /// Set for a stream: a queue without a cursor, whose consumers only read. Never compared.
+    /// For a stream, the protocol that created it. A stream is a queue whose consumers read messages without removing
+    /// them. The comparison of declarations ignores this field.
     #[serde(skip)]
     pub stream: Option<Origin>,
 }
@@ -184,11 +190,11 @@ pub struct Queue {
     pub topic: TopicId,
     /// The Raft group of the topic's one partition.
     pub partition_group: GroupId,
-    /// The topic was created for the queue, and is deleted with it.
+    /// Whether the topic was created for the queue. If so, deleting the queue deletes the topic.
     pub made_topic: bool,
 }
 
-/// A repeated declaration must have the same settings.
+/// The declared settings of an exchange. A repeated declaration must have equivalent settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExchangeSpec {
     pub kind: ExchangeKind,
@@ -198,14 +204,14 @@ pub struct ExchangeSpec {
     pub durable: bool,
     /// The exchange is deleted with its last binding.
     pub auto_delete: bool,
-    /// Clients cannot publish to it.
+    /// Whether clients are forbidden to publish directly to the exchange.
     pub internal: bool,
     /// The exchange that gets the messages that match no binding.
     pub alternate: Option<String>,
-    /// What a consistent hash is taken of.
+    /// The part of a message that a consistent-hash exchange hashes.
     pub hash_on: HashOn,
-    /// The arguments as the client gave them, unknown ones too; never compared.
-    /// `None` if it was declared below storage level 3.
+    /// The arguments as the client sent them, including unknown ones. The comparison of declarations ignores them.
+    /// `None` if the exchange was declared below storage level 3.
     #[serde(skip)]
     pub declared: Option<Args>,
 }
@@ -219,17 +225,17 @@ pub struct Exchange {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vhost {
-    /// Empty below storage level 3.
+    /// The description, tags and default queue type. They are empty below storage level 3.
     pub metadata: Arc<VhostMetadata>,
     /// Queues by name.
     pub queues: SharedMap<Arc<str>, Arc<Queue>>,
-    /// Without the default exchange, which routes by queue name.
+    /// Exchanges by name. The default exchange, which routes by queue name, has no entry.
     pub exchanges: SharedMap<Arc<str>, Arc<Exchange>>,
     /// Policies by name.
     pub policies: SharedMap<Arc<str>, Arc<Policy>>,
     /// The bindings of all exchanges, by their destination.
     bindings: SharedMultiMap<Destination, Arc<Binding>>,
-    /// Names of exclusive queues, by the node of their connection and the start of its process.
+    /// The names of the exclusive queues, by the node id and boot id of the process that holds their connection.
     exclusive: SharedMultiMap<(NodeId, u64), String>,
 }
 
@@ -240,7 +246,7 @@ pub struct Topology {
     by_topic: SharedMap<TopicId, Arc<Queue>>,
 }
 
-/// As stored in a Raft snapshot.
+/// A virtual host without its indexes, as stored in a Raft snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VhostSnapshot {
     pub name: String,
@@ -258,7 +264,7 @@ impl Default for Topology {
 }
 
 impl Vhost {
-    /// With the exchanges that every virtual host has.
+    /// Creates a virtual host with RabbitMQ's predeclared exchanges.
     fn founded() -> Self {
         let predeclared = [
             ("amq.direct", ExchangeKind::Direct),
@@ -278,7 +284,7 @@ impl Vhost {
         self.queues.get(name)
     }
 
-    /// `None` for the default exchange.
+    /// Finds an exchange by name. Returns `None` for the default exchange, which is implicit.
     pub fn exchange(&self, name: &str) -> Option<&Arc<Exchange>> {
         self.exchanges.get(name)
     }
@@ -288,7 +294,7 @@ impl Vhost {
         self.exchanges.values().flat_map(|exchange| exchange.bindings.bindings()).cloned()
     }
 
-    /// The bindings that lead to `destination`, in the same order.
+    /// The bindings whose destination is `destination`.
     pub fn bindings_to<'a>(&'a self, destination: &Destination) -> impl Iterator<Item = &'a Arc<Binding>> + use<'a> {
         self.bindings.sets().get(destination).into_iter().flatten()
     }
@@ -330,7 +336,7 @@ impl Topology {
         self.vhosts.get(name)
     }
 
-    /// The queue that lives in a topic.
+    /// The queue or stream that is stored in `topic`, if any.
     pub fn queue_of_topic(&self, topic: TopicId) -> Option<&Arc<Queue>> {
         self.by_topic.get(&topic)
     }
@@ -354,13 +360,13 @@ impl Topology {
 }
 
 impl Image {
-    /// The queue that lives in a topic, if one does.
+    /// The queue or stream that is stored in `topic`, if any.
     pub fn queue_of_topic(&self, topic: TopicId) -> Option<&Arc<Queue>> {
         self.topology.queue_of_topic(topic)
     }
 
-    /// Applies a change to a private copy of the image, to learn what the controller would do.
-    /// Tells whether anything changed.
+    /// Applies a change to a private copy of the image, to learn what the controller would do. Returns whether anything
+    /// changed.
     ///
     /// # Errors
     /// The change is rejected, and the copy stays as it was.
@@ -377,7 +383,7 @@ impl Image {
     }
 }
 
-/// Applies a change; tells whether there was anything to change.
+/// Applies a topology command. Returns whether the image changed, and the outcome for the proposer.
 pub(super) fn change_topology(image: &mut Image, command: TopologyCommand, terms: &Terms) -> (bool, Outcome) {
     let TopologyCommand { vhost, change } = command;
     let result = match change {

@@ -1,6 +1,10 @@
-//! Turns the metadata in a backup into that of a new cluster, on new data directories.
-//! Invariants: no address of the copied cluster remains; equal inputs give equal images, so each machine can restore
-//! alone.
+//! Converts the metadata in a backup into the metadata of a new cluster, whose nodes have new data directories.
+//!
+//! The new cluster keeps the topics, queues and settings. It gets its own id and nodes, and every partition is placed
+//! on those nodes as if it were new. Operations and the records of removed nodes are dropped.
+//!
+//! Invariants: no address of the original cluster remains. Equal inputs give equal images, so each node can restore the
+//! backup without contacting the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,17 +13,18 @@ use super::placement::{Loads, Terms};
 use super::{Error, Image, Node, Partition, Retirements, Snapshot};
 use crate::ids::{GroupId, NodeId, StoreId};
 
-/// More producer ids than a cluster gives out between a backup and its loss.
+/// More producer ids than a cluster allocates between a backup and the loss of the cluster.
 const PRODUCER_ID_STRIDE: i64 = 1 << 30;
-/// A restore skips from one to this many strides.
+/// A restore advances the next producer id by a multiple of `PRODUCER_ID_STRIDE`, from 1 to this number.
 const STRIDES_MAX: u64 = 1 << 20;
 
 impl Snapshot {
-    /// The same topics, queues and settings in cluster `cluster_id`, without the topics of the groups in `deleted`.
-    /// Replicas stay on the nodes whose ids remain; the others go to the least loaded nodes.
+    /// Returns the metadata for the new cluster `cluster_id`, whose nodes are `stores`. Omits each topic that has a
+    /// Raft group in `deleted`. A replica stays on its node id if the new cluster has that id, and otherwise moves to
+    /// one of the least loaded nodes.
     ///
     /// # Errors
-    /// The nodes are too few for so many replicas.
+    /// The new nodes cannot hold all replicas.
     pub fn transplant(
         mut self,
         cluster_id: String,
@@ -48,7 +53,8 @@ impl Snapshot {
         Ok(image.snapshot())
     }
 
-    /// Lifts every limit of age on records and committed offsets, so that an old backup keeps what it holds.
+    /// Disables time-based retention of records and committed offsets, so that the data of an old backup does not
+    /// expire as soon as it is restored.
     pub fn keep_expired(&mut self) {
         let image = Image::restore(self.clone());
         for topic in &mut self.topics {
@@ -69,9 +75,9 @@ impl Snapshot {
         });
     }
 
-    /// Producers outlive the copied cluster, with ids that it gave out after the backup. If a new producer got such an
-    /// id, the records of one would be dropped as duplicates of the other's. The distance follows from a store id, so
-    /// it also separates two restores of one backup.
+    /// Skips the producer ids that the original cluster may have allocated after the backup, because their producers
+    /// can still be running. If a new producer got such an id, its records could be dropped as duplicates. The distance
+    /// is derived from a store id, so it also separates two restores of one backup.
     fn skip_producer_ids(&mut self, stores: &BTreeMap<NodeId, StoreId>) {
         let strides = 1 + stores.values().next().map_or(0, |store| store.0 % STRIDES_MAX);
         self.next_producer_id = self.next_producer_id.saturating_add(strides as i64 * PRODUCER_ID_STRIDE);

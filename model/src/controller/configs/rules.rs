@@ -1,5 +1,7 @@
-//! Which configs a resource may have: names, values, how many, and how the values of a group fit together.
-//! Invariant: below storage level 3 exactly those configs are accepted that the builds of levels 1 and 2 accept.
+//! Validates the configs of a resource: their names, their values, their number, and a group's related timeouts.
+//!
+//! Invariant: at each storage level, these rules accept exactly the configs that the releases of that level accept.
+//! Otherwise, replicas that run different releases would diverge.
 
 use super::{ConfigResource, invalid};
 use crate::config::share::{self, OffsetReset};
@@ -11,11 +13,12 @@ use crate::level::Level;
 use crate::limits::{CONFIG_KEYS_MAX, CONFIGURED_NAMES_MAX, GROUP_ID_BYTES_MAX, NAME_BYTES_MAX};
 use crate::stream::OrderedBy;
 
-/// The keys of a member's session and of its heartbeats.
+/// The keys of a group's session timeout and heartbeat interval.
 const CONSUMER_TIMES: [&str; 2] = ["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"];
 const SHARE_TIMES: [&str; 2] = ["share.session.timeout.ms", "share.heartbeat.interval.ms"];
 
-/// The key that `name` stands for at the cluster's storage level.
+/// The definition of the config `name` at the cluster's storage level. From level 3 on, a broker config may have an
+/// unknown name.
 pub(in crate::controller) fn config_key(
     image: &Image,
     resource: &ConfigResource,
@@ -43,7 +46,7 @@ pub(in crate::controller) fn config_key(
     Ok(known.unwrap_or(&UNKNOWN_BROKER_KEY))
 }
 
-/// Whether a resource may have the configs `wanted` in place of `current`.
+/// Checks that a resource may replace its `current` configs with `wanted`.
 pub(in crate::controller) fn check_configs(
     image: &Image,
     resource: &ConfigResource,
@@ -52,6 +55,8 @@ pub(in crate::controller) fn check_configs(
 ) -> Result<(), Error> {
     for (name, value) in wanted {
         let key = config_key(image, resource, name)?;
+
+        // An unchanged value is not validated again, because it may have been stored under more lenient rules.
         if current.get(name) == Some(value) {
             continue;
         }
@@ -77,7 +82,7 @@ pub(in crate::controller) fn check_configs(
     Ok(())
 }
 
-/// Checks a changed key of a share group further than its table does. Lower levels store such values unchecked.
+/// Validates a changed config of a share group beyond its type and range. Below storage level 5, this check is skipped.
 fn check_share_value(image: &Image, group: &ConfigResource, name: &str, wanted: &Configs) -> Result<(), Error> {
     let value = wanted.get(name).map_or("", String::as_str);
     let reject =
@@ -97,7 +102,8 @@ fn check_share_value(image: &Image, group: &ConfigResource, name: &str, wanted: 
     }
 }
 
-/// Rejects a config as the builds below `level` do, whose tables lack it. Apply must decide alike in all builds.
+/// Rejects a config below storage level `level`. Older releases do not know the config and reject it, and all replicas
+/// must reach the same result.
 fn require_for_config(image: &Image, level: Level, what: &str) -> Result<(), Error> {
     if image.settings.has(level) {
         return Ok(());
@@ -122,7 +128,7 @@ fn check_new_name(image: &Image, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// A session that ends before the next heartbeat is due would expel every member of the group.
+/// Checks that a group's session timeout exceeds its heartbeat interval. Otherwise, every member would be expelled.
 fn check_session(image: &Image, group: &ConfigResource, wanted: &Configs, keys: [&str; 2]) -> Result<(), Error> {
     let [session_key, heartbeat_key] = keys;
     if !wanted.contains_key(session_key) && !wanted.contains_key(heartbeat_key) {

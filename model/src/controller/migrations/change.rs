@@ -12,7 +12,7 @@ use crate::limits::{MIGRATION_NOTES_BYTES_MAX, MIGRATIONS_MAX};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationCommand {
     pub name: String,
-    /// If set, the migration must have this epoch.
+    /// If set, the command is rejected unless the migration has this epoch. This fences a superseded run.
     pub epoch: Option<u64>,
     pub change: MigrationChange,
     pub notes: Vec<NoteChange>,
@@ -22,7 +22,7 @@ pub struct MigrationCommand {
 pub enum MigrationChange {
     /// Creates the migration, or raises its epoch.
     Start(MigrationSource),
-    /// Assigns the epochs of the new topics, and leaves known topics unchanged.
+    /// Adds topics to the migration and assigns their epochs. Topics that it already has stay unchanged.
     Add(BTreeMap<String, MigratedTopic>),
     Decide {
         topics: Vec<CheckedTopic>,
@@ -30,7 +30,8 @@ pub enum MigrationChange {
         side: Side,
         copies_back: bool,
     },
-    /// Forgets released topics, and deletes those whose records the source has. `ends` also forgets the migration.
+    /// Removes topics from the migration. A released topic stays in the cluster, and a topic whose records are all at
+    /// the source is deleted. With `ends`, the migration is removed as well.
     Remove {
         topics: Vec<CheckedTopic>,
         ends: bool,
@@ -76,8 +77,8 @@ fn invalid(message: String) -> Error {
 }
 
 impl MigrationCommand {
-    /// Whether the command needs room in the metadata. A full cluster must still be able to end a migration, and the
-    /// proposer bounds the size of a report.
+    /// Whether the command counts against the size limit of the metadata. A full cluster must still be able to end a
+    /// migration, and the proposer bounds the size of a report.
     pub(in crate::controller) fn grows(&self) -> bool {
         self.notes.iter().any(|note| note.value.is_some())
             || match &self.change {
@@ -87,7 +88,7 @@ impl MigrationCommand {
             }
     }
 
-    /// After an error, the caller must discard `draft`.
+    /// Applies the command. After an error, `draft` may be partly changed, so the caller must discard it.
     pub(in crate::controller) fn apply(self, draft: &mut Image, now_ms: i64) -> Result<(), Error> {
         let Self { name, epoch, change, notes } = self;
         let mut migration = match (draft.settings.sections.migrations.get(&name), &change) {
@@ -173,6 +174,7 @@ impl Migration {
         Ok(())
     }
 
+    /// Returns the topic's entry, provided that its epoch and its partition count are still those in `checked`.
     fn unchanged(&mut self, image: &Image, checked: &CheckedTopic) -> Result<&mut MigratedTopic, Error> {
         let partitions = |id| image.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
         Arc::make_mut(&mut self.topics)
@@ -187,7 +189,7 @@ impl Migration {
             return Err(invalid(format!("topic {} cannot go from '{}' to '{side}'", checked.name, topic.side)));
         }
         if side == Side::Flotilla {
-            // A hold that was released cannot return, because retention may have deleted records since.
+            // Once copying back is turned off, it stays off, because retention may have deleted records since.
             topic.copies_back = copies_back && (topic.copies_back || topic.side == Side::Source);
             topic.was_writable = true;
         }

@@ -10,7 +10,7 @@ pub enum MoveState {
     Waiting,
     /// The reassignment is in progress.
     Copying,
-    /// Its replicas are where they should be.
+    /// The partition's replicas are on the target nodes.
     Done,
     /// The partition was deleted or reassigned elsewhere: nothing is left to do.
     Overtaken,

@@ -19,7 +19,7 @@ use crate::ids::{NodeId, PartitionIndex};
 use crate::limits::{MOVES_AT_ONCE, TARGET_TIMEOUT_MINUTES};
 use crate::planted::{self, Bug};
 
-/// A note names this many partitions for each reason, because it is stored in the metadata.
+/// The most partitions that an operation's note lists for each reason. The note is stored in the metadata.
 const NAMES_MAX: usize = 20;
 
 /// Whether a node can receive a copy, from best to worst.
@@ -52,7 +52,7 @@ impl TargetState {
     }
 }
 
-/// Where an operation stands after a round.
+/// Whether an operation can end after a scheduling round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
     #[default]
@@ -76,12 +76,12 @@ pub struct Round {
 pub struct Scheduler<'a> {
     image: &'a Image,
     targets: BTreeMap<NodeId, TargetState>,
-    /// How many more moves may start.
+    /// The number of additional moves that may start.
     free: usize,
 }
 
 impl<'a> Scheduler<'a> {
-    /// `state_of` need not consider the duties of nodes.
+    /// `state_of` reports the health of a node. The scheduler itself accounts for decommissioned nodes.
     pub fn new(image: &'a Image, state_of: impl Fn(NodeId) -> TargetState) -> Self {
         let mut targets = BTreeMap::new();
         for node in image.nodes.keys().copied() {
@@ -91,14 +91,14 @@ impl<'a> Scheduler<'a> {
         Self { image, targets, free: MOVES_AT_ONCE.saturating_sub(copying(image).len()) }
     }
 
-    /// Whether [`Self::round`] would look for other targets, and so needs the fleet.
+    /// Whether [`Self::round`] would look for replacement targets, for which it needs the nodes' load as a [`Fleet`].
     pub fn needs_fleet(&self, operation: &Operation) -> bool {
         let may_replace =
             matches!(operation.kind, OperationKind::Decommission(_)) || planted::is(Bug::PausedTargetGivenUp);
         may_replace && operation.left().any(|(_, one)| self.is_given_up(one))
     }
 
-    /// Without a `fleet`, no target is replaced.
+    /// Decides the next steps of `operation`. Without a `fleet`, given-up targets are not replaced.
     pub fn round(&mut self, operation: &Operation, mut fleet: Option<Fleet>) -> Round {
         let mut round = Round::default();
         let mut given_up = 0;
@@ -122,7 +122,7 @@ impl<'a> Scheduler<'a> {
                         continue;
                     };
                     round.progress.changed.insert(place, replaced.to.clone());
-                    // A move that has not started waits for its turn.
+                    // A move that has not started must still wait for a free slot.
                     if state == MoveState::Copying || planted::is(Bug::PausedTargetGivenUp) {
                         round.starts.insert(place, replaced);
                     }
@@ -164,7 +164,8 @@ impl<'a> Scheduler<'a> {
             return Standing::Unfinished;
         }
 
-        // A given-up move keeps its turn until its operation ends, since its copy resumes if the node returns.
+        // A given-up move occupies its slot until its operation ends, because its copy resumes if the node returns. If
+        // such moves occupy all slots, no other move can start, so the operation must fail.
         let blocking = copying(self.image).into_iter().filter(|one| self.is_given_up(one)).count();
         if given_up < left.len() && blocking < MOVES_AT_ONCE {
             return Standing::Unfinished;

@@ -1,4 +1,5 @@
-//! A change of one entry of the table, and the checks of what clients ask for. Only the proposer checks.
+//! A change to one entry of the quota table. The proposer validates the entity and the values when it builds the
+//! change, and the state machine does not validate them again.
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -10,11 +11,11 @@ use crate::controller::{Code, Error, Image};
 use crate::level::Level;
 use crate::limits::NAME_BYTES_MAX;
 
-/// Keys that are left out stay as they are.
+/// Sets or removes quotas of one entity. Keys that the change omits keep their values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaChange {
     pub(super) entity: QuotaEntity,
-    /// In thousandths; `None` removes the key.
+    /// The new values in thousandths. `None` removes the key.
     pub(super) values: BTreeMap<QuotaKey, Option<u64>>,
 }
 
@@ -22,7 +23,7 @@ impl QuotaChange {
     /// Sets the named keys. `None` removes a key, and so does a negative value of one of RabbitMQ's limits.
     ///
     /// # Errors
-    /// `InvalidRequest`, with words that name the entity, key or value.
+    /// `InvalidRequest`, with a message that names the invalid entity, key or value.
     pub fn new<'a>(
         entity: QuotaEntity,
         asked: impl IntoIterator<Item = (&'a str, Option<f64>)>,
@@ -63,7 +64,7 @@ impl QuotaChange {
         self.values.keys().map(|key| key.level()).fold(of_entity, Level::max)
     }
 
-    /// The entity as the table has it.
+    /// The entity in its normalized form, as the table stores it.
     pub fn entity(&self) -> &QuotaEntity {
         &self.entity
     }
@@ -73,7 +74,7 @@ impl QuotaChange {
     }
 }
 
-/// For the audit log.
+/// Formats the change for the audit log.
 impl fmt::Display for QuotaChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "change the quotas of {}:", self.entity)?;
@@ -85,7 +86,7 @@ impl fmt::Display for QuotaChange {
 }
 
 impl QuotaEntity {
-    /// Spells an address as the listeners do.
+    /// Validates the entity, and normalizes its IP address to the form that the listeners look up.
     fn checked(mut self) -> Result<Self, Error> {
         let kinds = [
             self.user.is_some() || self.client_id.is_some(),

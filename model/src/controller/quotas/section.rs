@@ -1,5 +1,7 @@
-//! The place of [`Quotas`] in the image. Only commands of storage level 5 fill the table, so what it adds to the apply
-//! of older commands changes no result that a release has made.
+//! Reads and changes the [`Quotas`] in the image.
+//!
+//! Deleting a user or a virtual host also deletes its limits. This does not alter how older log entries apply, because
+//! the table is empty below storage level 5.
 use std::sync::Arc;
 
 use super::{QuotaChange, QuotaEntity, QuotaKey, Quotas};
@@ -17,7 +19,7 @@ impl Image {
         change.values.get(&QuotaKey::MaxQueues).is_some_and(|after| after.is_none_or(|after| after > before))
     }
 
-    /// Outside of apply, this is only for a private copy of the image.
+    /// Applies one quota change. Outside the state machine, call this only on a private copy of the image.
     ///
     /// # Errors
     /// The virtual host does not exist, or the table is full.
@@ -39,7 +41,7 @@ pub(in crate::controller) fn set_quotas(image: &mut Image, changes: Vec<QuotaCha
     changes.into_iter().map(|change| image.set_quota(change)).collect()
 }
 
-/// Limits end with their user or virtual host, as in RabbitMQ. A user's rates stay, as in Kafka.
+/// Removes the limits of a deleted user or virtual host, as RabbitMQ does. A user's rate quotas stay, as in Kafka.
 pub(in crate::controller) fn drop_limits_of(image: &mut Image, entity: QuotaEntity) {
     if image.quotas().0.contains_key(&entity) {
         let values = QuotaKey::ALL.into_iter().filter(|key| key.is_limit()).map(|key| (key, None)).collect();

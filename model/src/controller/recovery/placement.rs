@@ -14,11 +14,11 @@ pub(super) struct Placer<'a> {
     pub(super) survey: &'a Survey,
     pub(super) lost: &'a BTreeSet<NodeId>,
     pub(super) loads: Loads,
-    /// See [`super::RecoveryRecord::forced`].
+    /// The groups that may have lost writes. See [`super::RecoveryRecord::forced`].
     pub(super) forced: BTreeMap<GroupId, u64>,
-    /// See [`super::RecoveryRecord::emptied`].
+    /// The groups that an unfinished recovery has restarted empty. See [`super::RecoveryRecord::emptied`].
     pub(super) emptied_earlier: BTreeSet<GroupId>,
-    /// Whether any partition was placed again.
+    /// Whether the recovery has changed the placement of any partition.
     pub(super) has_changes: bool,
 }
 

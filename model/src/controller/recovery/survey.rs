@@ -31,12 +31,13 @@ pub struct StoredReplica {
     pub is_quarantined: bool,
 }
 
-/// What a node stores about recoveries.
+/// The progress of a recovery as a node stores it, so that an interrupted recovery can be repeated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryRecord {
-    /// The token of the run that froze this node last, until that run finishes.
+    /// The token of the recovery run that last stopped this node's controller replica. It is cleared when the run
+    /// finishes.
     pub token: Option<u64>,
-    /// The controller's replica must not open before the recovered metadata is installed.
+    /// Whether the node's controller replica must stay closed until the recovered metadata is installed.
     pub is_frozen: bool,
     /// The groups that may have lost writes, until the run finishes. Each has the lowest term that its new leaders can
     /// have. A repeated run finds these groups with a majority, but must still report and reconcile them.

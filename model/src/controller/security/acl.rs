@@ -1,4 +1,5 @@
-//! Kafka's ACLs (KIP-11, KIP-290): what one says, and which of many decides.
+//! Kafka's ACLs (KIP-11, KIP-290), and the search for the ACL that decides a request. As in Kafka, a matching deny
+//! takes precedence over every allow.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,20 +13,20 @@ use crate::controller::{Code, Error};
 use crate::limits::NAME_BYTES_MAX;
 use crate::named::is_default;
 
-/// As a literal name, a user or a host: every one.
+/// The wildcard, which matches every resource name, user or host.
 pub const ANY: &str = "*";
-/// The only type of principal that logs in.
+/// The prefix of a user principal. No other type of principal can authenticate.
 pub const USER_TYPE: &str = "User:";
 
-/// The order of the fields is that of the search.
+/// One ACL binding. The binary search in the sorted list of ACLs depends on the order of these fields.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Acl {
     pub kind: Kind,
-    /// `name` is how the names of the resources begin.
+    /// Whether `name` is a prefix of resource names (Kafka's PREFIXED pattern type).
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_prefix: bool,
     pub name: String,
-    /// Such as `User:ann`.
+    /// The principal, such as `User:ann`.
     pub principal: String,
     /// The client's address.
     pub host: String,
@@ -34,16 +35,16 @@ pub struct Acl {
     pub is_deny: bool,
 }
 
-/// A user at an address.
+/// The user and the client address of a request that is being authorized.
 #[derive(Clone, Copy, Debug)]
 pub struct Asker<'a> {
     pub user: &'a str,
-    /// `None` fits only the ACLs for every host.
+    /// With `None`, only the ACLs for the host `*` match.
     pub address: Option<IpAddr>,
 }
 
 impl Acl {
-    /// Rejects what could never match: a deny of that kind would seem to protect something.
+    /// Rejects an ACL that could never match, because such a deny would only appear to protect a resource.
     pub(super) fn check(&self) -> Result<(), Error> {
         let is_named = |(kind, name): (&str, &str)| !kind.is_empty() && !name.is_empty();
         let why = if self.kind.kafka().is_none() || self.operation.kafka().is_none() {
@@ -76,7 +77,8 @@ impl Acl {
             && (self.host == ANY || is_host())
     }
 
-    /// An allow implies the permission to describe. A deny implies nothing.
+    /// Whether the ACL covers `operation`. As in Kafka, allowing an operation can imply permission to describe the
+    /// resource, whereas a deny implies nothing.
     fn covers(&self, operation: Operation) -> bool {
         use Operation::*;
         let is_implied = matches!(
@@ -91,7 +93,7 @@ impl Acl {
     }
 }
 
-/// Of the sorted `acls`, the one that decides: a deny if one applies, or else an allow.
+/// Finds the ACL that decides a request: a matching deny, or else a matching allow. `acls` must be sorted.
 pub(super) fn deciding<'a>(
     acls: &'a [Arc<Acl>],
     asker: Asker<'_>,
@@ -102,7 +104,7 @@ pub(super) fn deciding<'a>(
     let from = |is_prefix, name: &[u8]| &acls[acls.partition_point(|acl| acl.place() < (kind, is_prefix, name))..];
     let literal = [name, ANY].map(|name| (from(false, name.as_bytes()), false, name.as_bytes()));
     let prefixed = (1..=name.len()).map(|end| &name.as_bytes()[..end]).map(|prefix| (from(true, prefix), true, prefix));
-    // Where no ACL begins with a prefix, none begins with a longer one.
+    // If no ACL's name starts with this prefix, none starts with a longer prefix, so the search can stop.
     let prefixed = prefixed
         .take_while(|(rest, _, prefix)| rest.first().is_some_and(|next| next.name.as_bytes().starts_with(prefix)));
 
@@ -120,16 +122,16 @@ pub(super) fn deciding<'a>(
     allow
 }
 
-/// The ACLs of one resource are sorted by principal.
+/// Finds the ACLs of `user` by binary search. `placed` holds the ACLs of one resource, sorted by principal.
 fn of_user<'a>(placed: &'a [Arc<Acl>], user: &str) -> impl Iterator<Item = &'a Arc<Acl>> {
     let order = move |acl: &Acl| acl.principal.bytes().cmp(USER_TYPE.bytes().chain(user.bytes()));
     placed[placed.partition_point(|acl| order(acl).is_lt())..].iter().take_while(move |acl| order(acl).is_eq())
 }
 
-/// An ACL that lets the asker write to some topic.
+/// Finds an ACL that lets the user write to at least one topic or stream.
 pub(super) fn writing_any<'a>(acls: &'a [Arc<Acl>], asker: Asker<'_>) -> Option<&'a Arc<Acl>> {
     let writing = acls.iter().filter(|acl| acl.kind == Kind::Topic && acl.applies(asker, Operation::Write));
-    // A prefix stands for names that no other ACL spells out.
+    // To test a prefix ACL, use a name that has the prefix and that no literal ACL matches.
     let names = writing.map(|acl| if acl.is_prefix { format!("{}\0", acl.name) } else { acl.name.clone() });
     let of_topics = names.filter_map(|name| deciding(acls, asker, Operation::Write, Kind::Topic, &name));
     let vhosts = acls.iter().filter(|acl| acl.kind == Kind::Vhost);

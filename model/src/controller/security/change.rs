@@ -1,4 +1,4 @@
-//! The changes of security. Each one of a command is made or rejected by itself.
+//! Applies changes to the security state. Each change in a command is accepted or rejected independently.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,24 +24,24 @@ pub enum SecurityChange {
     },
     FirstAuthority(Authority),
     NextAuthority(Authority),
-    /// Puts the next authority, which has this name, in the place of the first.
+    /// Completes a rotation: the next CA, which must have this name, replaces the current CA.
     SwitchAuthority(String),
     RequireTls(bool),
     RequireLogin(bool),
     Authorize(Authorization),
     AddAcl(Acl),
     RemoveAcl(Acl),
-    /// Takes the place of the grant that is there.
+    /// Adds a grant, or replaces the grant for the same user, virtual host and exchange.
     PutGrant(Grant),
     RemoveGrant(GrantPlace),
-    /// Ends the user's logins, by giving it a new id.
+    /// Invalidates the user's current logins by giving the user a new id.
     Disconnect(String),
     MakeStrict,
-    /// Adds an ACL of the kind `Vhost`, which counts for the streams of that virtual host. Storage level 5.
+    /// Adds an ACL of the kind `Vhost`, which applies to the streams of that virtual host. Requires storage level 5.
     AddStreamsAcl(Acl),
 }
 
-/// What is left out stays as it is.
+/// Creates or updates a user. A field that the change omits keeps its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserChange {
     pub name: String,
@@ -51,10 +51,10 @@ pub struct UserChange {
     pub tags: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub password: Option<Password>,
-    /// Storage level 6.
+    /// Requires storage level 6.
     #[serde(default, skip_serializing_if = "is_default")]
     pub binding: Update<TokenBinding>,
-    /// Storage level 6.
+    /// Requires storage level 6.
     #[serde(default, skip_serializing_if = "is_default")]
     pub nkey: Update<Nkey>,
 }
@@ -69,7 +69,7 @@ pub enum Update<T> {
 }
 
 impl<T: PartialEq> Update<T> {
-    /// Returns whether the field has lost a value.
+    /// Applies the update. Returns whether an existing value was removed or replaced with a different one.
     fn apply_to(self, field: &mut Option<T>) -> bool {
         let previous = match self {
             Self::Keep => None,
@@ -80,7 +80,7 @@ impl<T: PartialEq> Update<T> {
     }
 }
 
-/// Whether a user exists before a change.
+/// A precondition of a change: whether the user must already exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Presence {
     #[default]
@@ -89,7 +89,7 @@ pub enum Presence {
     Present,
 }
 
-/// For the audit log.
+/// Formats the change for the audit log, without its secrets.
 impl fmt::Display for SecurityChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -135,7 +135,7 @@ impl fmt::Display for SecurityChange {
 }
 
 impl Security {
-    /// Makes one change.
+    /// Applies one change.
     ///
     /// # Errors
     /// The change is rejected, and nothing has changed.
@@ -202,6 +202,8 @@ impl Security {
         user.password = password.unwrap_or(user.password);
         let has_lost_binding = binding.apply_to(&mut user.binding);
         let has_lost_nkey = nkey.apply_to(&mut user.nkey);
+
+        // A new id invalidates the logins that may rest on the removed token binding or nkey.
         if has_lost_binding || has_lost_nkey {
             user.id = self.changes + 1;
         }
@@ -215,6 +217,7 @@ impl Security {
         Ok(())
     }
 
+    /// Checks that the user's token binding is valid, and that no other user has the same binding or nkey.
     fn check_identities(&self, name: &str, user: &User) -> Result<(), Error> {
         if let Some(binding) = &user.binding {
             let parts = [&binding.issuer, &binding.claim, &binding.subject];
@@ -242,7 +245,8 @@ impl Security {
         Ok(())
     }
 
-    /// Its grants end with the user, as in RabbitMQ. The ACLs that name it stay, as in Kafka.
+    /// Removes a user. The user's grants are removed too, as in RabbitMQ, but ACLs that name the user stay, as in
+    /// Kafka.
     fn remove_user(&mut self, name: &str) -> Result<(), Error> {
         self.users.remove(name).ok_or_else(|| no_user(name))?;
         self.rules.remove_grants(|place| place.user == name);
@@ -250,6 +254,7 @@ impl Security {
     }
 
     fn set_keys(&mut self, name: String, algorithm: Algorithm, keys: ScramKeys) -> Result<(), Error> {
+        // If the existing keys all derive from one password, drop them all, so that the old password stops working.
         let others = self.users.get(&name).map(|user| &user.password).filter(|password| !password.is_one);
         let mut scram = others.map(|password| password.scram.clone()).unwrap_or_default();
         scram.insert(algorithm, keys);
@@ -257,7 +262,8 @@ impl Security {
         self.put_user(UserChange { name, password, ..UserChange::default() })
     }
 
-    /// As in Kafka, a user ends with its last keys. A user with tags, a token binding or an nkey stays.
+    /// Deletes one SCRAM credential. As in Kafka, deleting the last one deletes the user, unless the user has tags, a
+    /// token binding or an nkey.
     fn delete_keys(&mut self, name: String, algorithm: Algorithm) -> Result<(), Error> {
         let user = self.users.get_mut(&name).filter(|user| user.password.scram.contains_key(&algorithm));
         let absent = || format!("the user '{name}' has no credential for {}", algorithm.mechanism());

@@ -1,5 +1,5 @@
-//! RabbitMQ's permissions and topic permissions: a user's regular expressions in one virtual host.
-//! Never compiles an expression: the proposer checks them, and the node that asks matches them.
+//! Grants, which are RabbitMQ's permissions and topic permissions: a user's regular expressions in one virtual host.
+//! The state machine never compiles an expression. The proposer validates it, and the authorizing node matches it.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Operation;
 use crate::named::is_default;
 
-/// Whose grant it is, and where it holds. There is at most one grant for each place.
+/// The user and the scope of a grant. At most one grant exists for each such key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GrantPlace {
     pub user: String,
@@ -18,7 +18,8 @@ pub struct GrantPlace {
     pub exchange: Option<String>,
 }
 
-/// An expression matches anywhere in a name, and the empty one matches nothing.
+/// A user's configure, write and read permissions, as regular expressions. An expression can match anywhere in a name,
+/// and the empty expression matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub place: GrantPlace,

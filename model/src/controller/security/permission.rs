@@ -1,4 +1,4 @@
-//! A permission: one operation on one resource. Every door asks in these words.
+//! A permission is one operation on one resource. Every protocol expresses its authorization checks in these types.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,7 +10,7 @@ pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// The name of the default exchange in RabbitMQ's permissions.
 pub const DEFAULT_EXCHANGE: &str = "amq.default";
 
-/// Defines an enum whose variants have a word, for people and JSON, and Kafka's code if Kafka knows them.
+/// Defines an enum whose variants have a name for messages and JSON, and a Kafka code if Kafka knows the variant.
 macro_rules! words {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal, $code:expr;)* }) => {
         $(#[$about])*
@@ -28,7 +28,7 @@ macro_rules! words {
                 Self::ALL.iter().copied().find(|one| one.word() == word)
             }
 
-            /// `None` for what no ACL can name.
+            /// The code in Kafka's protocol, or `None` if Kafka has no such value.
             pub const fn kafka(self) -> Option<i8> {
                 match self { $(Self::$variant => $code),* }
             }
@@ -41,7 +41,8 @@ macro_rules! words {
 }
 
 words! {
-    /// Kafka's operations and RabbitMQ's. On a queue or an exchange, `Describe` is any one of RabbitMQ's three.
+    /// The operations of Kafka and RabbitMQ. On a queue or an exchange, any of RabbitMQ's three permissions allows
+    /// `Describe`.
     Operation {
         All = "all", Some(2);
         Read = "read", Some(3);
@@ -62,7 +63,7 @@ words! {
 }
 
 words! {
-    /// ACLs decide about Kafka's kinds, and grants about RabbitMQ's.
+    /// The type of a resource. ACLs govern Kafka's types, and grants govern RabbitMQ's.
     Kind {
         Topic = "topic", Some(2);
         Group = "group", Some(3);
@@ -74,7 +75,7 @@ words! {
         Vhost = "vhost", None;
         Queue = "queue", None;
         Exchange = "exchange", None;
-        /// The topic that a queue lives in, reached through the queue. Only an ACL that denies counts.
+        /// The topic that stores a queue, when it is accessed through the queue. Only a deny ACL has an effect on it.
         TopicOfQueue = "topic-of-queue", None;
     }
 }
@@ -123,7 +124,7 @@ impl<'a> Resource<'a> {
         Self { vhost: Some(vhost.into()), ..Self::new(Kind::Exchange, name) }
     }
 
-    /// The resource as a person names it. What its kind does not have is ignored.
+    /// Builds a resource from user input. Ignores `vhost` and `key` if this kind of resource does not have them.
     pub fn named(kind: Kind, name: &'a str, vhost: &'a str, key: Option<&'a str>) -> Self {
         match kind {
             Kind::Cluster => Self::CLUSTER,
@@ -144,12 +145,12 @@ impl<'a> Resource<'a> {
         Self { key: Some(key.into()), ..self }
     }
 
-    /// The virtual host whose grant decides.
+    /// The virtual host whose grant governs this resource, if the resource is a queue or an exchange.
     pub fn granted_in(&self) -> Option<&str> {
         self.vhost.as_deref().filter(|_| matches!(self.kind, Kind::Queue | Kind::Exchange))
     }
 
-    /// The bytes of its texts.
+    /// The total length of the name, the virtual host and the routing key.
     pub fn bytes(&self) -> usize {
         self.name.len() + self.vhost.iter().chain(&self.key).map(|text| text.len()).sum::<usize>()
     }
@@ -170,7 +171,7 @@ impl Permission<'_> {
     }
 }
 
-/// In RabbitMQ's words, which some clients read.
+/// Formats the resource as RabbitMQ does, because some clients parse the error text.
 impl fmt::Display for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(key) = &self.key {

@@ -1,5 +1,6 @@
-//! The two lists that say who may do what: Kafka's ACLs and RabbitMQ's grants.
-//! Invariants: both are sorted, without twins, and together within their limits; a removal always succeeds.
+//! The two lists that hold permissions: Kafka's ACLs, and grants, which are RabbitMQ's permissions.
+//!
+//! Invariants: both lists are sorted, have no duplicates, and stay within their limits. No limit prevents a removal.
 
 use std::sync::Arc;
 
@@ -40,7 +41,7 @@ impl Rules {
         acl::deciding(&self.acls, asker, operation, kind, name)
     }
 
-    /// An ACL that lets the asker write to some topic.
+    /// Finds an ACL that lets the user write to at least one topic or stream.
     pub fn writing_any(&self, asker: Asker<'_>) -> Option<&Arc<Acl>> {
         acl::writing_any(&self.acls, asker)
     }
@@ -105,14 +106,14 @@ impl Rules {
         Ok(())
     }
 
-    /// Tells whether there was such a grant.
+    /// Removes the grants that `is_meant` selects, and returns whether there were any.
     pub(super) fn remove_grants(&mut self, is_meant: impl Fn(&GrantPlace) -> bool) -> bool {
         let freed: usize = self.grants.extract_if(.., |grant| is_meant(&grant.place)).map(|grant| size(&grant)).sum();
         self.bytes = self.bytes.saturating_sub(freed);
         freed > 0
     }
 
-    /// Takes the new size of a list that will have `count` rules.
+    /// Checks the limits for a list that will have `count` entries, and records `bytes` as the size of both lists.
     fn resize(&mut self, count: usize, bytes: usize) -> Result<(), Error> {
         if count > RULES_MAX || bytes > RULES_BYTES_MAX {
             let most = RULES_BYTES_MAX >> 20;

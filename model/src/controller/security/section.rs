@@ -1,4 +1,4 @@
-//! The place of [`Security`] in the image and in its snapshot.
+//! Reads and changes the [`Security`] state in the image, including the rules that involve virtual hosts and quotas.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ impl Image {
         &self.settings.sections.security
     }
 
-    /// The same cluster, open and without a secret, for a backup that no administrator has asked for.
+    /// A snapshot without the security state and its secrets, for a backup that a non-administrator requests.
     pub fn without_security(&self) -> Snapshot {
         let mut snapshot = self.snapshot();
         *snapshot.security_mut() = Security::default();
@@ -19,6 +19,7 @@ impl Image {
     }
 }
 
+/// Applies security changes, each with its own result. Deleting a user also deletes the user's limits.
 pub(in crate::controller) fn secure(image: &mut Image, changes: Vec<SecurityChange>) -> Vec<Result<(), Error>> {
     let apply = |change: SecurityChange| match change {
         SecurityChange::PutGrant(Grant { place, .. }) if image.topology.vhost(&place.vhost).is_none() => {
@@ -37,7 +38,7 @@ pub(in crate::controller) fn secure(image: &mut Image, changes: Vec<SecurityChan
     changes.into_iter().map(apply).collect()
 }
 
-/// Grants end with their virtual host, so that a later one of the same name begins without any.
+/// Removes the grants of a deleted virtual host, so that a new virtual host with the same name does not inherit them.
 pub(in crate::controller) fn drop_grants_in(image: &mut Image, vhost: &str) {
     if image.security().rules.grants().iter().any(|grant| grant.place.vhost == vhost) {
         let security = security_mut(image);

@@ -1,4 +1,4 @@
-//! A user: its tags, which give it roles, what is kept of its password, and its other ways to log in.
+//! A user, with the tags that determine the user's roles, and the credentials with which the user authenticates.
 
 use std::collections::BTreeMap;
 
@@ -11,32 +11,33 @@ use crate::named::is_default;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// The number of the change that created or last disconnected the user. A login holds for one id.
+    /// A login is valid only while the user keeps this id. The id is the number of the security change that created or
+    /// disconnected the user, or that revoked a token binding or an nkey.
     pub id: u64,
-    /// RabbitMQ's tags, and `operator`, in the order given. Unknown ones are kept, and mean nothing.
+    /// RabbitMQ's tags and `operator`, in the order given. Unknown tags are stored, but have no effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub password: Password,
-    /// Storage level 6.
+    /// Requires storage level 6.
     #[serde(default, skip_serializing_if = "is_default")]
     pub binding: Option<TokenBinding>,
-    /// Storage level 6.
+    /// Requires storage level 6.
     #[serde(default, skip_serializing_if = "is_default")]
     pub nkey: Option<Nkey>,
 }
 
-/// Selects the OAuth tokens that prove a user. No two users have the same binding.
+/// Selects the OAuth tokens that authenticate as a user. No two users have the same binding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenBinding {
-    /// The issuer's URL, so that giving its name to another issuer does not hand over the user.
+    /// The issuer's URL. A configured name is not used, because reassigning it would hand the user to another issuer.
     pub issuer: String,
     pub claim: String,
     /// The value of the claim.
     pub subject: String,
 }
 
-/// The public key with which a NATS client proves a user. No two users have the same key.
+/// The public key with which a NATS client authenticates as a user. No two users have the same key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nkey {
     pub key: String,
@@ -47,20 +48,20 @@ pub struct Nkey {
 /// What a user may do on the admin port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Uses RabbitMQ's `/api`.
+    /// May use RabbitMQ's management API.
     Management,
-    /// Also sets policies there.
+    /// May use RabbitMQ's management API, and set policies through it.
     Policymaker,
-    /// Sees all names and figures.
+    /// May see all resources and their statistics.
     Viewer,
-    /// Also changes the cluster.
+    /// May do everything except change the security settings.
     Operator,
-    /// Also changes security.
+    /// May do everything, including changes to the security settings.
     Admin,
 }
 
 impl Role {
-    /// From the strongest.
+    /// All roles, the most privileged first.
     const ALL: [Self; 5] = [Self::Admin, Self::Operator, Self::Viewer, Self::Policymaker, Self::Management];
 
     pub const fn name(self) -> &'static str {
@@ -96,7 +97,7 @@ impl Role {
 }
 
 impl User {
-    /// The roles that the user's tags name, from the strongest.
+    /// The roles that the user's tags grant, the most privileged first.
     pub fn roles(&self) -> impl Iterator<Item = Role> {
         Role::ALL.into_iter().filter(|role| self.has_tag(role.tag()))
     }
@@ -110,15 +111,15 @@ impl User {
     }
 }
 
-/// Empty for a user who logs in only by certificate, token or nkey.
+/// The hashes of a user's password. They are empty for a user who logs in only by certificate, token or nkey.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Password {
     #[serde(default, skip_serializing_if = "is_default")]
     pub scram: BTreeMap<Algorithm, ScramKeys>,
-    /// All keys were made from one password, so none of them may outlive a change of another.
+    /// Whether all SCRAM keys derive from one password. If so, setting the keys of one mechanism removes the others.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_one: bool,
-    /// Taken over from RabbitMQ. It checks a password, and cannot serve SCRAM.
+    /// A hash imported from RabbitMQ. It can verify a plain password, but cannot be used for SCRAM.
     #[serde(default, skip_serializing_if = "is_default")]
     pub imported: Option<SaltedHash>,
 }
@@ -132,7 +133,7 @@ pub enum Algorithm {
 impl Algorithm {
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// The name of its SASL mechanism.
+    /// The name of the SASL mechanism that uses this algorithm.
     pub const fn mechanism(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -157,10 +158,10 @@ pub struct SaltedHash {
     pub hash: Secret,
 }
 
-/// Checks that every door and every rule can carry `name`, and that none reads it as something else.
+/// Checks that every protocol and every ACL can represent the user name, and that the name has no special meaning.
 ///
 /// # Errors
-/// `UnacceptableCredential`, with the rule.
+/// `UnacceptableCredential`, with a message that states the rule.
 pub fn check_user_name(name: &str) -> Result<(), Error> {
     let has_bad_letter = name.chars().any(|letter| letter.is_control() || letter == ':');
     if name.is_empty() || name.len() > NAME_BYTES_MAX || has_bad_letter || matches!(name, "*" | "ANONYMOUS") {

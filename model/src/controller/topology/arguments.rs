@@ -1,6 +1,7 @@
-//! The arguments of a queue: read from what a client sent, compared when a queue is declared again.
-//! Holds only the arguments that have an effect; `declared` keeps all of them.
-//! Invariant: a known argument with a wrong value is rejected by name.
+//! Parses the `x-` arguments of a queue. [`Arguments`] holds only those that have an effect, and a repeated declaration
+//! is compared by them. `QueueSpec::declared` keeps all arguments as the client sent them.
+//!
+//! Invariant: an invalid value of a known argument is rejected with an error that names the argument.
 
 use std::collections::BTreeMap;
 
@@ -23,19 +24,19 @@ pub(super) const RETRY_TYPES: [(&str, &[Requeue]); 4] = [
     ("failed", &[Requeue::Failed]),
 ];
 
-/// How a delivery comes back to its queue.
+/// The way in which a delivered message returns to its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requeue {
-    /// By `basic.nack`.
+    /// The consumer returned the message with `basic.nack`.
     Returned,
-    /// By `basic.reject`, or because its channel ended.
+    /// The consumer used `basic.reject`, or its channel closed.
     Failed,
 }
 
 /// What a full queue does with a new message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overflow {
-    /// The oldest message goes.
+    /// The oldest message is dropped.
     #[default]
     DropHead,
     /// The new message is rejected.
@@ -56,16 +57,16 @@ impl Overflow {
     }
 }
 
-/// All arguments of a queue.
+/// The queue arguments that have an effect, in parsed form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arguments {
     /// `x-message-ttl`.
     pub message_ttl_ms: Option<i64>,
     /// `x-expires`: the queue is deleted after this long without use.
     pub expires_ms: Option<i64>,
-    /// `x-max-length`: messages that are ready, at most.
+    /// `x-max-length`: the maximum number of ready messages.
     pub max_length: Option<i64>,
-    /// `x-max-length-bytes`: bytes that are ready, at most.
+    /// `x-max-length-bytes`: the maximum total size of the ready messages.
     pub max_length_bytes: Option<i64>,
     /// `x-overflow`.
     pub overflow: Overflow,
@@ -79,20 +80,20 @@ pub struct Arguments {
     pub single_active_consumer: bool,
     /// `x-queue-type`, as given: `classic`, `quorum` or `stream`.
     pub queue_type: Option<String>,
-    /// `x-delivery-limit`, as given; none, and -1, is no limit. See [`Arguments::failures_max`].
+    /// `x-delivery-limit`, as declared. Both `None` and -1 mean no limit. See [`Arguments::failures_max`].
     pub delivery_limit: Option<i32>,
     /// `x-consumer-timeout`: an unacknowledged delivery is requeued after this long.
     pub consumer_timeout_ms: Option<i64>,
     /// `x-delayed-retry-min` and `-max`: how long a failed message waits before its redelivery.
     pub retry: Option<Backoff>,
-    /// `x-max-rate`: messages that are delivered in a second, at most.
+    /// `x-max-rate`: the maximum number of deliveries per second.
     pub max_rate: Option<u32>,
     /// `x-dedup-window`: a message whose key was seen within this time is a duplicate.
     pub dedup_ms: Option<i64>,
 }
 
 impl Arguments {
-    /// Reads what a client sent. Unknown arguments are passed over, as in RabbitMQ.
+    /// Parses the arguments that a client sent. Unknown arguments are ignored, as in RabbitMQ.
     ///
     /// # Errors
     /// An argument has the wrong type, is out of range, or needs another argument that is missing.
@@ -104,7 +105,7 @@ impl Arguments {
         Ok(read)
     }
 
-    /// The known arguments, and the names of the others.
+    /// Parses the known arguments, and also returns the names of the unknown ones.
     pub(super) fn parse_known(args: &Args) -> Result<(Self, Vec<&str>), TopologyError> {
         let mut read = Arguments::default();
         let mut unknown = Vec::new();
@@ -134,7 +135,7 @@ impl Arguments {
                 "x-dedup-window" => read.dedup_ms = Some(number(name, value, 1, QUEUE_MS_MAX)?),
                 "x-delayed-retry-min" => retry_min = Some(number(name, value, 0, QUEUE_MS_MAX)?),
                 "x-delayed-retry-max" => retry_max = Some(number(name, value, 0, QUEUE_MS_MAX)?),
-                // `TypedRetry` reads it from the declared arguments.
+                // Only validate the value here. `TypedRetry` reads it from the declared arguments.
                 "x-delayed-retry-type" => _ = one_of(name, value, &RETRY_TYPES)?,
                 other => unknown.push(other),
             }
@@ -169,7 +170,8 @@ impl Arguments {
         all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 
-    /// The failure count at which a message dies: the delivery limit plus one, or 0 without a limit.
+    /// The number of failed deliveries at which a message is dead-lettered or dropped: the delivery limit plus one, or
+    /// 0 without a limit.
     pub fn failures_max(&self) -> u32 {
         let limit = self.delivery_limit.and_then(|limit| u32::try_from(limit).ok());
         match limit {
@@ -179,7 +181,7 @@ impl Arguments {
         }
     }
 
-    /// The rules of the cursor of a queue with these arguments.
+    /// The settings for the queue's cursor, the replicated state that tracks which messages remain to be delivered.
     pub fn cursor(&self) -> Config {
         Config {
             priority: 0,
@@ -190,7 +192,7 @@ impl Arguments {
     }
 }
 
-/// Reads `x-max-rate`, of a queue or of a consumer: messages a second.
+/// Parses the `x-max-rate` of a queue or a consumer, in messages per second.
 ///
 /// # Errors
 /// The value is not a number from 1 to a million.

@@ -1,6 +1,9 @@
-//! Arguments of queues and exchanges and definitions of policies, as clients gave them. Kept from storage level 3 on.
-//! The stored types of level 1 skip their field `declared`: it travels in commands of its own, and in [`Declared`] in a
-//! snapshot. Invariant: what is kept here is never compared when something is declared again.
+//! Keeps the arguments of queues and exchanges, and the definitions of policies, exactly as clients sent them.
+//!
+//! The types of storage level 1 cannot gain a stored field, so their encoding skips the field `declared`. From level 3
+//! on, separate command variants carry the value, and a snapshot stores it in [`Declared`].
+//!
+//! Invariant: a repeated declaration may differ in the arguments that have no effect.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +54,7 @@ impl Declared {
 }
 
 impl TopologyChange {
-    /// The form of this change that keeps its declared arguments when it is encoded.
+    /// Converts the change to its variant of storage level 3, whose encoding includes the declared arguments.
     #[must_use]
     pub fn at_level3(self) -> Self {
         match self {
@@ -82,9 +85,8 @@ impl TopologyChange {
         }
     }
 
-    /// The form of a declaration that is rejected where it would take over a topic, and so needs no permissions on
-    /// topics.
-    /// `None` if this change has no other such form.
+    /// Converts a declaration to the variant that is rejected if the queue would use an existing topic. That variant
+    /// needs no permissions on topics. Returns `None` if the change has no such variant, or already is one.
     pub fn apart(&self) -> Option<Self> {
         match self {
             Self::DeclareQueueAs(new, declared) => Some(Self::DeclareQueueApart(new.clone(), declared.clone())),
@@ -95,7 +97,7 @@ impl TopologyChange {
         }
     }
 
-    /// The form of this change in a cluster of storage level 4.
+    /// Converts the change to the variant that a cluster of storage level 4 uses.
     #[must_use]
     pub fn at_level4(self) -> Self {
         match self.at_level3() {
@@ -106,7 +108,7 @@ impl TopologyChange {
         }
     }
 
-    /// The form of this change in a cluster of storage level 6.
+    /// Converts the change to the variant that a cluster of storage level 6 uses.
     #[must_use]
     pub fn at_level6(self) -> Self {
         match self.at_level3() {
@@ -119,7 +121,7 @@ impl TopologyChange {
 }
 
 impl QueueSpec {
-    /// The arguments as they were declared; of an older queue, those that have an effect.
+    /// The arguments as declared. For a queue declared below storage level 3, only those that have an effect are known.
     pub fn as_declared(&self) -> Args {
         let known = || self.arguments.named().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         self.declared.clone().unwrap_or_else(known)
@@ -127,14 +129,14 @@ impl QueueSpec {
 }
 
 impl ExchangeSpec {
-    /// The arguments as they were declared; of an older exchange, those that have an effect.
+    /// The arguments as declared. For an exchange declared below storage level 3, only those with an effect are known.
     pub fn as_declared(&self) -> Args {
         self.declared.clone().unwrap_or_else(|| self.named())
     }
 }
 
 impl Policy {
-    /// The definition as it was given; of an older policy, the keys that have an effect.
+    /// The definition as it was set. For a policy set below storage level 3, only the keys with an effect are known.
     pub fn as_declared(&self) -> Args {
         self.declared.clone().unwrap_or_else(|| self.definition.definition())
     }

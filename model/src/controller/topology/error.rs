@@ -1,4 +1,4 @@
-//! Why a change of the topology is rejected, in RabbitMQ's words: clients' tests read them.
+//! The errors of topology changes. Their texts follow RabbitMQ's, because the tests of client libraries match them.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ pub enum TopologyError {
     /// The declaration differs from the existing one (406).
     #[error("inequivalent arg {what}: received {wants} but current is {has}")]
     NotEqual {
-        /// `'durable' for queue 'q' in vhost '/'`.
+        /// The argument and its resource, such as `'durable' for queue 'q' in vhost '/'`.
         what: String,
         has: String,
         wants: String,
@@ -47,7 +47,7 @@ pub enum TopologyError {
     /// An argument is invalid, or conflicts with the existing topology (406).
     #[error("{0}")]
     Precondition(String),
-    /// Flotilla cannot do this (540).
+    /// Flotilla does not implement the requested feature (540).
     #[error("{0}")]
     NotImplemented(String),
     /// A limit of the cluster is reached, or too few of its nodes are available (506).
@@ -74,7 +74,7 @@ impl TopologyError {
     }
 }
 
-/// As RabbitMQ prints a value in a rejection.
+/// Formats a value as RabbitMQ does in an "inequivalent arg" error.
 pub(super) fn quoted(value: Option<impl std::fmt::Display>) -> String {
     value.map_or_else(|| "none".to_owned(), |value| format!("the value '{value}'"))
 }

@@ -19,11 +19,11 @@ fn refused(why: String) -> TopologyError {
 }
 
 impl ExchangeSpec {
-    /// Reads type and arguments of `exchange.declare`.
-    /// The type `x-delayed-message` names the true one in `x-delayed-type`.
+    /// Parses the type and the arguments of `exchange.declare`. An exchange of the type `x-delayed-message` names its
+    /// routing type in `x-delayed-type`.
     ///
     /// # Errors
-    /// A type that is not known, or an argument of another kind.
+    /// The type is unknown or unsupported, or an argument is invalid.
     pub fn parse(kind: &str, args: &Args) -> Result<Self, TopologyError> {
         let text = |name: &str| match args.get(name) {
             None => Ok(None),
@@ -68,7 +68,7 @@ impl ExchangeSpec {
         if self.delayed { DELAYED } else { self.kind.name() }
     }
 
-    /// The arguments, as clients give them.
+    /// The arguments that have an effect, in the form in which clients send them.
     pub fn named(&self) -> Args {
         let hash = match &self.hash_on {
             HashOn::Key => None,
@@ -121,7 +121,8 @@ impl Vhost {
         self.bindings.insert(binding.destination.clone(), binding)
     }
 
-    /// Removes a binding, and an auto-delete exchange with its last one.
+    /// Removes a binding, and its source if that is an auto-delete exchange without other bindings. Returns whether the
+    /// binding existed.
     pub(super) fn unbind(&mut self, binding: &Binding) -> bool {
         if !self.has_binding(binding) {
             return false;
@@ -132,7 +133,7 @@ impl Vhost {
         true
     }
 
-    /// Removes a binding that exists. Gives its source, if that is an auto-delete exchange and has no binding left.
+    /// Removes an existing binding. Returns its source if that is an auto-delete exchange with no binding left.
     fn remove_binding(&mut self, binding: &Binding) -> Option<Destination> {
         let source = Arc::make_mut(self.exchanges.get_mut(binding.source.as_str())?);
         let in_both = source.bindings.remove(binding) && self.bindings.remove(&binding.destination, binding);
@@ -140,8 +141,8 @@ impl Vhost {
         (source.spec.auto_delete && source.bindings.is_empty()).then(|| Destination::Exchange(source.name.clone()))
     }
 
-    /// Removes a queue or an exchange with its bindings, and the auto-delete exchanges that lose their last binding by
-    /// that.
+    /// Removes a queue or an exchange with its bindings. The removal cascades to every auto-delete exchange that loses
+    /// its last binding.
     pub(super) fn remove(&mut self, first: Destination) {
         let mut ending = vec![first];
         while let Some(gone) = ending.pop() {
@@ -156,7 +157,7 @@ impl Vhost {
         }
     }
 
-    /// The bindings that lead to the exchange stay.
+    /// Removes an exchange and its outgoing bindings. The caller removes the bindings that lead to the exchange.
     fn remove_exchange(&mut self, name: &str) {
         let Some(exchange) = self.exchanges.remove(name) else { return };
         for binding in exchange.bindings.bindings() {

@@ -1,4 +1,4 @@
-//! The kinds of log. A kind follows from what has made the log, so it is never stored, and never changes.
+//! The kinds of log. The protocol and the command that created a log determine its kind, which never changes.
 
 use std::fmt;
 
@@ -30,7 +30,8 @@ impl LogKind {
         Self::RedisStrings,
     ];
 
-    /// The config under which Kafka's DescribeConfigs gives a topic's kind, to a request that asks for nothing else.
+    /// The config under which Kafka's DescribeConfigs reports a topic's kind, if the request asks for this config
+    /// alone.
     pub const CONFIG: &str = "flotilla.log.kind";
 
     /// The name of the kind in JSON and in labels of metrics.
@@ -54,7 +55,7 @@ impl LogKind {
         }
     }
 
-    /// The kind of the stream that a client of NATS makes under this name.
+    /// The kind of the stream that a NATS client creates under this name.
     pub fn of_nats(name: &str) -> Self {
         if name.starts_with(BUCKET_PREFIX) { Self::Bucket } else { Self::JetStream }
     }

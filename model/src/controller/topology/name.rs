@@ -1,4 +1,4 @@
-//! Names: which are legal, and which topic a queue lives in.
+//! Validates the names of queues and exchanges, and derives the name of the topic that stores a queue.
 
 use super::{DEFAULT_VHOST, EntityKind, RESERVED, TopologyError};
 use crate::controller::internal::is_internal;

@@ -1,7 +1,9 @@
-//! The one table of what an operation does to a kind of log. It has the operations whose result depends on the kind.
-//! Every door reads every kind and appends to it, Kafka's verbs but transactions and an operator's deletion reach every
-//! kind, and whatever needs the cursor of a queue finds none in a stream. The exception is the log of Redis' strings,
-//! which no client can name.
+//! The table that says which operations are allowed on which kind of log.
+//!
+//! All protocols share the same logs, so a client of one protocol could damage data that another protocol manages. The
+//! table lists only the operations whose result depends on the kind. Every protocol can read and append to every kind.
+//! Kafka's requests other than transactions, and an operator's deletion, also work on every kind. An operation that
+//! needs a queue's cursor fails on a stream, which has none. No client can name the log of Redis strings.
 
 use std::fmt;
 
@@ -10,10 +12,11 @@ use crate::controller::{Image, Topic};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogOperation {
-    /// A stream gives ids by the leader's time, and its own limits replace the default retention of its topic.
+    /// The stream controls its topic: message ids follow the leader's clock, and the stream's limits replace the
+    /// topic's default retention.
     GovernTopic,
-    /// AddPartitionsToTxn, and Produce with a transactional batch. A stream that governs its topic gives ids and keeps
-    /// its limits at the append, so an aborted record would evict a confirmed one.
+    /// AddPartitionsToTxn, and Produce with a transactional batch. A stream that controls its topic assigns ids and
+    /// enforces its limits when it appends, so a record that is later aborted could evict a confirmed one.
     KafkaTransaction,
     /// XTRIM, XDEL, and XADD with MAXLEN or MINID.
     RedisTrim,
@@ -21,21 +24,21 @@ pub enum LogOperation {
     RedisSetId,
     /// DEL and UNLINK.
     RedisDelete,
-    /// EXPIRE and PERSIST give the whole log a deadline, or take it away.
+    /// EXPIRE and PERSIST, which set or clear the expiry time of the whole log.
     RedisExpire,
     /// FLUSHALL and FLUSHDB delete the log.
     RedisFlush,
-    /// A command that creates or changes a group, where a JetStream consumer or a share group has its name.
+    /// A Redis command that creates or changes a group whose name belongs to a JetStream consumer or a share group.
     RedisUseConsumer,
     /// queue.delete, also through the management API.
     AmqpDelete,
     /// basic.consume without `x-stream-offset`, by a connection that has declared the name as an ordinary queue.
     AmqpConsumeAsQueue,
-    /// The update, the purge and the deletion of a stream, and the deletion of a message.
+    /// A NATS request that updates, purges or deletes a stream, or deletes a message.
     NatsChange,
-    /// The winning policy takes effect, if it applies to `queues`.
+    /// The highest-priority matching policy takes effect, where its `apply-to` is `queues`.
     PolicyForQueues,
-    /// The winning policy takes effect, if it applies to `all` or to the type of the queue.
+    /// The highest-priority matching policy takes effect, where its `apply-to` is `all` or the queue's type.
     PolicyForAll,
 }
 
@@ -44,11 +47,11 @@ pub enum LogOperation {
 enum Rule {
     Yes,
     No,
-    /// Not if the stream has taken over an older topic, whose records are meant for other consumers too.
+    /// Allowed only if the topic was created for the stream. The records of an older topic have other consumers too.
     OwnTopic,
-    /// Only if it has.
+    /// Allowed only if the stream uses a topic that existed before it.
     Shared,
-    /// Not if a NATS client has sealed the stream.
+    /// Allowed unless a NATS client has sealed the stream.
     Unsealed,
 }
 
@@ -86,7 +89,7 @@ impl LogKind {
     }
 }
 
-/// The kind of a log forbids an operation. Nothing has changed.
+/// The error for an operation that the kind of the log forbids. The operation has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KindRejection {
     kind: LogKind,
@@ -133,7 +136,7 @@ impl Image {
         }
     }
 
-    /// As [`Self::allows`], for an operation that a client has asked for.
+    /// Like [`Self::allows`], but returns an error for the client that requested the operation.
     ///
     /// # Errors
     /// The kind of the log forbids the operation.
@@ -144,18 +147,18 @@ impl Image {
         Err(KindRejection { kind: queue.kind(), name: queue.name.clone(), operation })
     }
 
-    /// Whether a transaction may write to a topic. The answer holds for the topic's life: a stream gets a topic of its
-    /// own only by making it, and takes it along when it is deleted.
+    /// Checks that a transaction may write to a topic. The result holds for the topic's whole life, because a stream
+    /// controls only a topic that is created and deleted together with it.
     ///
     /// # Errors
-    /// The topic is a stream's own.
+    /// The topic was created for a stream.
     pub fn check_transactional(&self, topic: &Topic) -> Result<(), KindRejection> {
         self.queue_of_topic(topic.id).map_or(Ok(()), |log| self.check_kind(log, LogOperation::KafkaTransaction))
     }
 }
 
 impl Policy {
-    /// Whether the policy takes effect on a log of this kind for which it has won.
+    /// Whether the policy takes effect on a log of this kind, given that it is the highest-priority match for the log.
     pub fn reaches(&self, kind: LogKind) -> bool {
         let is_for_queues = self.applies_to == AppliesTo::Queues;
         kind.rule(if is_for_queues { LogOperation::PolicyForQueues } else { LogOperation::PolicyForAll }) == Rule::Yes

@@ -1,5 +1,5 @@
-//! Order by key, for queues whose declared arguments name `x-ordered-by`. Proposers check the argument, and the queue's
-//! leader heeds it; apply never reads it.
+//! The queue argument `x-ordered-by`, which makes a queue deliver the messages of each key in order. The proposer
+//! validates the argument, and the queue's leader enforces it. The controller's state machine never reads it.
 
 use super::arguments::refused;
 use super::error::quoted;
@@ -12,7 +12,8 @@ use crate::stream::OrderedBy;
 const ORDERED_BY: &str = "x-ordered-by";
 
 impl QueueSpec {
-    /// `None` also for a value that a declaration would be rejected for, which an earlier release may have stored.
+    /// The key by which the queue orders its messages. Returns `None` if the argument is absent or invalid; an older
+    /// release may have stored an invalid value.
     pub fn ordered_by(&self) -> Option<OrderedBy> {
         self.order(self.order_argument()?).ok()
     }
@@ -34,10 +35,10 @@ impl QueueSpec {
 }
 
 impl Queue {
-    /// Compares the order of a queue with that of a further declaration.
+    /// Checks that a repeated declaration asks for the same `x-ordered-by` as the queue has.
     ///
     /// # Errors
-    /// The two differ.
+    /// The declaration asks for a different order.
     pub fn check_same_order(&self, wanted: &QueueSpec) -> Result<(), TopologyError> {
         if self.spec.order_argument() == wanted.order_argument() || self.spec.ordered_by() == wanted.ordered_by() {
             return Ok(());
@@ -59,7 +60,7 @@ impl Image {
             return Ok(());
         }
         vhost.metadata.typed(new.spec.clone()).order(value)?;
-        // A leader of an older build would deliver in no order.
+        // A leader that runs an older release would ignore the order.
         self.require(Level::V4).map_err(|too_low| refused(ORDERED_BY, too_low))
     }
 }

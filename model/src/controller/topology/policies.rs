@@ -1,6 +1,10 @@
-//! Policies: arguments for the queues and exchanges of a virtual host whose names match. Apply never matches a pattern,
-//! so that replicas agree though their builds have other versions of the regular expressions.
-//! Invariant: a policy sets only what can change while a queue lives.
+//! RabbitMQ's policies, which set arguments for all queues and exchanges of a virtual host whose names match a pattern.
+//!
+//! The state machine only stores a policy, and never matches its pattern. Releases can contain different versions of
+//! the regular expression library, so their replicas could otherwise diverge. The nodes match patterns when they read
+//! the image. A changed policy can thus affect any queue, and makes every node scan all its partitions again.
+//!
+//! Invariant: a policy sets only the arguments that can change while a queue exists.
 
 use std::sync::Arc;
 
@@ -16,11 +20,11 @@ use crate::limits;
 /// The keys that cannot change while a queue exists.
 const FIXED: [&str; 4] = ["max-priority", "ordered-by", "single-active-consumer", "queue-type"];
 
-/// The only key for exchanges.
+/// The only policy key that applies to exchanges.
 const ALTERNATE: &str = "alternate-exchange";
 
-/// RabbitMQ's keys for placing and storing its replicas.
-/// No message is lost by ignoring them, so they are kept without effect. Only streams heed `max-age`.
+/// RabbitMQ's keys for placing and storing replicas. Ignoring them loses no message, so they are accepted and have no
+/// effect. The exception is `max-age`, which applies to streams.
 const WITHOUT_EFFECT: [&str; 24] = [
     "cancel-on-ha-failover",
     "consumer-disconnected-timeout",
@@ -48,12 +52,12 @@ const WITHOUT_EFFECT: [&str; 24] = [
     "target-group-size",
 ];
 
-/// What a policy applies to. Variants are only ever added at the end: their order is on disk.
+/// What a policy applies to. Add new variants only at the end, because the stored format uses a variant's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppliesTo {
     /// Queues and exchanges.
     All,
-    /// RabbitMQ's queues of every type, its streams too.
+    /// RabbitMQ's queues of every type, including streams.
     Queues,
     Classic,
     Quorum,
@@ -72,7 +76,7 @@ impl AppliesTo {
         ("exchanges", AppliesTo::Exchanges),
     ];
 
-    /// By RabbitMQ's name.
+    /// Parses RabbitMQ's `apply-to` value.
     ///
     /// # Errors
     /// There is no such name.
@@ -84,7 +88,7 @@ impl AppliesTo {
         })
     }
 
-    /// RabbitMQ's name.
+    /// The `apply-to` value in RabbitMQ.
     pub fn name(self) -> &'static str {
         Self::ALL.into_iter().find(|(_, known)| *known == self).map_or("", |(name, _)| name)
     }
@@ -98,7 +102,7 @@ pub struct Policy {
     /// Of the matching policies, the one with the highest priority applies. In a tie the first by name wins.
     pub priority: i32,
     pub definition: Arguments,
-    /// The definition as it was given, keys without effect too. `None` if the policy was set below storage level 3.
+    /// The definition as it was set, including keys without effect. `None` if the policy was set below storage level 3.
     #[serde(skip)]
     pub declared: Option<Args>,
 }
@@ -110,7 +114,8 @@ impl Policy {
             return false;
         }
 
-        // A queue without a type is classic, as in RabbitMQ. An older policy keeps its queues until it is set again.
+        // A queue without a type is classic, as in RabbitMQ. A policy that was set below storage level 3 treats such a
+        // queue as a quorum queue, until the policy is set again.
         let untyped = if self.declared.is_some() { "classic" } else { "quorum" };
         let kind = spec.arguments.queue_type.as_deref().unwrap_or(untyped);
         match self.applies_to {
@@ -122,7 +127,8 @@ impl Policy {
         }
     }
 
-    /// Whether [`Policy::takes`] answers otherwise for this queue once the policy is set again at storage level 3.
+    /// Whether the result of [`Policy::takes`] for this queue changes if the policy is set again at storage level 3 or
+    /// higher.
     pub fn changes_if_set_again(&self, spec: &QueueSpec) -> bool {
         let is_by_type = matches!(self.applies_to, AppliesTo::Classic | AppliesTo::Quorum);
         is_by_type && self.declared.is_none() && spec.arguments.queue_type.is_none()
@@ -133,17 +139,17 @@ impl Policy {
         matches!(self.applies_to, AppliesTo::All | AppliesTo::Exchanges)
     }
 
-    /// The alternate exchange that it gives to exchanges which were declared without one.
+    /// The alternate exchange that the policy gives to exchanges that were declared without one.
     pub fn alternate(&self) -> Option<&str> {
         self.declared.as_ref()?.get(ALTERNATE)?.as_text()
     }
 }
 
 impl Arguments {
-    /// Reads the definition of a policy: arguments without their `x-`.
+    /// Parses the definition of a policy, whose keys are queue arguments without the prefix `x-`.
     ///
     /// # Errors
-    /// A wrong value, an unknown key (as in RabbitMQ), or a key for what cannot change while a queue lives.
+    /// A value is invalid, a key is unknown (as in RabbitMQ), or a key cannot change while a queue exists.
     pub fn of_policy(definition: &Args) -> Result<Self, TopologyError> {
         let refused = |why: String| TopologyError::Precondition(format!("invalid policy: {why}"));
         let mut args = Args::new();
@@ -167,7 +173,7 @@ impl Arguments {
         Ok(read)
     }
 
-    /// What is set, by name, as the definition of a policy.
+    /// The arguments that are set, in the form of a policy definition.
     pub fn definition(&self) -> Args {
         let named = self.named().into_iter();
         named.map(|(name, value)| (name.strip_prefix("x-").unwrap_or(name).to_owned(), value)).collect()
@@ -207,7 +213,7 @@ fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
 }
 
 impl Image {
-    /// Whether the delivery limit of this policy spares the queues that were declared `classic`, as in RabbitMQ.
+    /// Whether queues that were declared `classic` are exempt from this policy's delivery limit, as in RabbitMQ.
     pub fn spares_classic(&self, vhost: &str, policy: &str) -> bool {
         self.settings.sections.policies_sparing_classic.contains(&(vhost.to_owned(), policy.to_owned()))
     }
@@ -237,10 +243,14 @@ pub(super) fn set_policy(
     }
     known.policies.insert(Arc::from(name), Arc::new(policy));
     set_spares_classic(image, vhost, name, false);
+
+    // The state machine does not match patterns, so it cannot tell which queues the policy affects.
     image.record_change_of_all();
     Ok(true)
 }
 
+/// Sets a policy whose delivery limit does not apply to classic queues. An existing policy that is set again unchanged
+/// keeps its behavior, so that importing the same definitions does not lift a limit.
 pub(super) fn set_policy_sparing_classic(
     image: &mut Image,
     vhost: &str,

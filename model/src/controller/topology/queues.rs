@@ -1,5 +1,10 @@
-//! Declares and deletes queues. Invariant: each queue has its own topic of one partition; a topic that existed before
-//! its queue outlives it.
+//! Declares and deletes queues.
+//!
+//! Each queue is stored in a topic with one partition. In the default virtual host, the topic has the queue's name if
+//! that is a valid topic name, so Kafka clients can use it too. If such a topic already exists, the queue uses it.
+//! Every other queue gets a topic with a derived name.
+//!
+//! Invariants: no two queues share a topic. Deleting a queue deletes its topic only if the topic was created for it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +22,7 @@ use crate::exchange::{Args, Destination};
 use crate::ids::{NodeId, TopicId};
 use crate::{check, limits};
 
-/// The priorities of RabbitMQ's quorum queues: the highest, and that of a message which states none.
+/// The highest priority of RabbitMQ's quorum queues, and the priority of a message that specifies none.
 const QUORUM_PRIORITY_MAX: u8 = 31;
 const QUORUM_PRIORITY_DEFAULT: u8 = 4;
 
@@ -35,13 +40,13 @@ impl QueueSpec {
         if self.has_quorum_priorities() { Some(QUORUM_PRIORITY_MAX) } else { self.arguments.max_priority }
     }
 
-    /// The priority of a message that states none.
+    /// The priority of a message that specifies none.
     pub fn priority_default(&self) -> u8 {
         if self.has_quorum_priorities() { QUORUM_PRIORITY_DEFAULT } else { 0 }
     }
 
-    /// A queue that was declared below storage level 3 keeps its order: its log does not note the priorities of its
-    /// messages. Order by key excludes priorities.
+    /// Whether the queue has the implicit priorities of a quorum queue. A queue declared below storage level 3 does
+    /// not, because its log does not record priorities. Neither does a queue that is ordered by key.
     fn has_quorum_priorities(&self) -> bool {
         let is_quorum = self.arguments.queue_type.as_deref() == Some("quorum");
         is_quorum && self.arguments.max_priority.is_none() && self.declared.is_some() && self.ordered_by().is_none()
@@ -65,7 +70,7 @@ impl QueueSpec {
         let has = self.arguments.named();
         let wants = wanted.arguments.named();
         let differs = |arg: &&&'static str| match (has.get(*arg), wants.get(*arg)) {
-            // Definitions from RabbitMQ name a type where applications do not.
+            // Definitions exported from RabbitMQ include a queue type, which applications often omit.
             (None, _) | (_, None) if **arg == "x-queue-type" => false,
             (has, wants) => has != wants,
         };
@@ -89,7 +94,7 @@ impl Vhost {
         self.queues.insert(Arc::from(queue.name.as_str()), queue);
     }
 
-    /// The bindings that lead to the queue stay.
+    /// Removes a queue. The caller removes the bindings that lead to it.
     pub(super) fn remove_queue(&mut self, name: &str) {
         let Some(queue) = self.queues.remove(name) else { return };
         if let Some(owner) = queue.spec.exclusive {
@@ -99,7 +104,7 @@ impl Vhost {
 }
 
 impl Image {
-    /// Whether declaring this queue would make it of a topic that exists.
+    /// Whether declaring this queue would create it on an existing topic.
     pub fn would_take_topic(&self, vhost: &str, queue: &str) -> bool {
         let is_new = self.topology.vhost(vhost).is_some_and(|known| known.queue(queue).is_none());
         is_new && is_topic_name(vhost, queue) && self.topic(queue).is_some()
@@ -160,7 +165,7 @@ fn put_queue(image: &mut Image, queue: Queue) {
     }
 }
 
-/// The topic that the queue gets, and whether it was made for it.
+/// Finds or creates the topic for a new queue. Returns whether the topic was created, and the topic.
 fn topic_for(
     image: &mut Image,
     vhost: &str,
@@ -198,7 +203,8 @@ fn check_topic(image: &Image, topic: &Topic) -> Result<(), TopologyError> {
     }
 }
 
-/// An exclusive queue ends with its connection, so its only replica is on that connection's node.
+/// Creates the topic of a queue. An exclusive queue is deleted with its connection, so it gets a single replica on the
+/// connection's node, unless that node is unregistered or decommissioned.
 fn make_topic(
     image: &mut Image,
     name: String,
@@ -221,7 +227,8 @@ fn make_topic(
     image.topic_by_id(id).cloned().ok_or_else(lost)
 }
 
-/// If a topic is given, a later queue of the same name is not deleted.
+/// Deletes a queue, and its topic if that was created for the queue. If `topic` is given, the queue must have this
+/// topic, which protects a newer queue with the same name.
 pub(super) fn delete_queue(
     image: &mut Image,
     vhost: &str,
@@ -259,6 +266,7 @@ pub(in crate::controller) fn forget_queue_of(image: &mut Image, topic: TopicId) 
     }
 }
 
+/// Deletes the exclusive queues of the connections on `node`, except those of the process with the boot id `but`.
 pub(super) fn drop_owned(
     image: &mut Image,
     vhost: &str,
@@ -267,7 +275,7 @@ pub(super) fn drop_owned(
 ) -> Result<bool, TopologyError> {
     let known = image.topology.vhost(vhost).ok_or_else(|| TopologyError::none(EntityKind::Vhost, vhost, vhost))?;
     let ended = known.exclusive.sets().iter().filter(|((owner, boot), _)| *owner == node && but != Some(*boot));
-    // In the order of their names: the image remembers in which order topics were deleted.
+    // Delete in the order of the names. The image stores the order of deletions, so all releases must use the same one.
     let gone: BTreeSet<String> = ended.flat_map(|(_, names)| names).cloned().collect();
     for name in &gone {
         delete_queue(image, vhost, name, None)?;
@@ -275,7 +283,7 @@ pub(super) fn drop_owned(
     Ok(!gone.is_empty())
 }
 
-/// A queue has one partition for ever.
+/// Rejects new partitions for the topic of a queue, because a queue always has exactly one partition.
 pub(in crate::controller) fn reject_growth(image: &Image, topic: &Topic) -> Result<(), Error> {
     match image.queue_of_topic(topic.id) {
         Some(queue) => {

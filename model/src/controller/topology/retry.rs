@@ -1,5 +1,5 @@
-//! Delayed retry as RabbitMQ 4.3 has it, for queues whose arguments or policy name `x-delayed-retry-type`.
-//! Without a type the cursor's own `Backoff` is in force, which doubles.
+//! RabbitMQ 4.3's delayed retry, for queues whose arguments or policy set `x-delayed-retry-type`. The delay grows
+//! linearly with the failures. Without a type, the queue uses `Backoff`, which doubles the delay.
 
 use super::arguments::{RETRY_TYPES, Requeue};
 use super::{Policy, QueueSpec};
@@ -14,7 +14,8 @@ pub struct TypedRetry {
 }
 
 impl TypedRetry {
-    /// `None` if neither the queue nor the policy names a type. The policy's type wins; of two times the lower wins.
+    /// The retry settings of a queue, or `None` if neither the queue nor the policy sets a type. The policy's type
+    /// takes precedence. If both set a delay, the lower one applies.
     pub fn of(queue: &QueueSpec, policy: Option<&Policy>) -> Option<Self> {
         let by_policy = policy.and_then(|policy| policy.declared.as_ref()?.get("delayed-retry-type"));
         let named = by_policy.or_else(|| queue.declared.as_ref()?.get("x-delayed-retry-type"))?.as_text()?;

@@ -74,8 +74,8 @@ impl Vhost {
         Ok(route)
     }
 
-    /// The queues that some message with this routing key may reach; without a key, those of any message. An alternate
-    /// exchange always counts, since the bindings that keep messages from it can be removed.
+    /// The queues that a message with this routing key could reach, or that any message could reach if `key` is `None`.
+    /// An alternate exchange always counts, because the bindings that keep messages from it can be removed.
     pub fn reach(
         &self,
         exchange: &str,

@@ -1,5 +1,5 @@
-//! The arguments and policies that a stream takes, and the limits that they set, as in RabbitMQ.
-//! Only proposers and retention read these rules; apply never does.
+//! The arguments and policies that apply to a stream, and the retention limits that they set, as in RabbitMQ. Only
+//! proposers and retention use these rules; the controller's state machine never does.
 
 use super::{Arguments, NewQueue, Policy, Queue, TopologyError};
 use crate::exchange::{ArgValue, Args};
@@ -25,7 +25,7 @@ const QUEUE_KEYS: [&str; 11] = [
 ];
 const QUEUE_PREFIXES: [&str; 4] = ["dead-letter-", "delayed-retry-", "ha-", "max-in-memory-"];
 
-/// What a stream keeps; `None` is no limit.
+/// The retention limits of a stream. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetentionArguments {
     pub age_ms: Option<i64>,
@@ -47,7 +47,7 @@ pub fn age_ms(name: &str, value: &ArgValue) -> Result<i64, TopologyError> {
     })
 }
 
-/// Checks the age that `name` gives, if it is there.
+/// Validates the age in the argument `name`, if that argument is present.
 pub(super) fn check_age(args: &Args, name: &str) -> Result<(), TopologyError> {
     args.get(name).map_or(Ok(()), |age| age_ms(name, age).map(drop))
 }
@@ -76,7 +76,8 @@ pub(super) fn check_stream(vhost: &str, new: &NewQueue, declared: &Args) -> Resu
 }
 
 impl Policy {
-    /// A policy that bounds queues in another way than by deleting must not make a stream delete.
+    /// Whether the policy has no key that is meant for queues. Such a policy may limit a queue's size by rejecting or
+    /// dead-lettering messages, whereas the same limit would make a stream delete them.
     pub(super) fn suits_streams(&self) -> bool {
         let is_for_queues =
             |key: &str| QUEUE_KEYS.contains(&key) || QUEUE_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
@@ -85,8 +86,8 @@ impl Policy {
 }
 
 impl Queue {
-    /// The limits of a stream. Each that its policy sets wins over the argument. An age that cannot be read is no
-    /// limit: a policy may be older than the check of its value.
+    /// The retention limits of a stream. A limit in the policy overrides the stream's argument. An invalid age means no
+    /// limit, because an older release may have stored it without validation.
     pub fn stream_limits(&self, policy: Option<&Policy>) -> RetentionArguments {
         let age = |declared: &Option<Args>, name: &str| Some(age_ms(name, declared.as_ref()?.get(name)?).ok());
         let age_by_policy = policy.and_then(|policy| age(&policy.declared, "max-age"));

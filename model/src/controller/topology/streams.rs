@@ -1,6 +1,11 @@
-//! Declares streams. A stream is a queue without a cursor, so routing, listing and permissions treat the two alike.
-//! The stored type of a queue cannot say that it is a stream; the section `streams` does.
-//! Invariant: the type `stream` makes a stream only while the cluster's switch is on, and never of a queue that exists.
+//! Declares streams. A stream is a queue whose consumers read messages without removing them.
+//!
+//! A stream is stored as a queue, so routing, listing and permissions treat the two alike. The encoding of a queue has
+//! no field that marks a stream, so `Sections::streams` records which queues are streams. The proposer decides whether
+//! a declaration means a stream, with [`StreamCatalog::with_streams`].
+//!
+//! Invariant: the queue type `stream` creates a stream only while streams are enabled in the cluster, and never
+//! converts an existing queue.
 
 use std::sync::Arc;
 
@@ -18,29 +23,29 @@ use crate::controller::{Image, Topic};
 use crate::exchange::{ArgValue, Args};
 use crate::ids::{PartitionIndex, TopicId};
 
-/// The configs of a topic that is made for a stream: only the stream's own limits delete, and ids follow the leader's
-/// time. They are its defaults too, since Kafka's AlterConfigs erases the keys that it does not name.
+/// The configs of a topic that is created for a stream: only the stream's own limits delete records, and message ids
+/// follow the leader's clock. They are also the topic's defaults, because Kafka's AlterConfigs erases omitted keys.
 pub const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("message.timestamp.type", "LogAppendTime"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
 /// The value of `x-queue-type`.
 const TYPE: &str = "stream";
 
-/// Whether a new queue of the type `stream` is a stream, or an ordinary queue.
+/// Sets whether declaring a new queue of the type `stream` creates a stream or an ordinary queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSwitch {
     pub enabled: bool,
 }
 
-/// What has made a stream.
+/// The protocol or the command that created a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     Amqp,
     Redis,
-    /// Never stored: see [`Queue::of_partition`].
+    /// A plain partition that is read as a stream. This value is never stored: see [`Queue::of_partition`].
     Partition,
     Nats,
-    /// Only [`TopologyChange::PutStrings`] makes such a stream. Storage level 5.
+    /// The log of Redis strings, which only [`TopologyChange::PutStrings`] creates. Requires storage level 5.
     RedisStrings,
 }
 
@@ -50,12 +55,12 @@ pub struct NewStream {
     pub queue: NewQueue,
     pub declared: Args,
     pub origin: Origin,
-    /// Otherwise the declaration is rejected where a topic has the stream's name.
+    /// Whether the stream may use an existing topic of the same name. If not, such a topic fails the declaration.
     pub may_take_topic: bool,
 }
 
 impl NewStream {
-    /// A stream without arguments, which takes over no topic.
+    /// Declares a stream that has no arguments and never uses an existing topic.
     pub fn of_own_topic(name: &str, topic: TopicId, origin: Origin) -> Self {
         let declared = Args::from([("x-queue-type".to_owned(), ArgValue::text(TYPE))]);
         let arguments = Arguments { queue_type: Some(TYPE.to_owned()), ..Arguments::default() };
@@ -66,8 +71,8 @@ impl NewStream {
 }
 
 impl Queue {
-    /// A stream that stands in for a partition without a queue, which readers and named cursors use all the same.
-    /// `None` if the topic has no such partition, or holds no records.
+    /// Presents a plain partition as a stream, so that the code for stream consumers can read it. Returns `None` if the
+    /// topic has no such partition, or is internal.
     pub fn of_partition(topic: &Topic, index: PartitionIndex) -> Option<Self> {
         let partition_group = topic.partition(index).filter(|_| !topic.is_internal())?.group;
         let spec = QueueSpec { stream: Some(Origin::Partition), ..QueueSpec::default() };
@@ -79,19 +84,20 @@ impl Queue {
         self.spec.stream == Some(Origin::Partition)
     }
 
-    /// Whether the log has no queue's cursor. What may be done to the log is asked of [`Image::allows`].
+    /// Whether consumers read the log without removing messages. Use [`Image::allows`] to check an operation on the
+    /// log.
     pub fn is_stream(&self) -> bool {
         self.spec.stream.is_some()
     }
 
-    /// Whether this is an ordinary queue of the type `stream`, which was declared while the switch was off.
+    /// Whether this is an ordinary queue of the type `stream`, which was declared while streams were disabled.
     pub fn is_stream_in_name_only(&self) -> bool {
         !self.is_stream() && self.spec.arguments.queue_type.as_deref() == Some(TYPE)
     }
 }
 
 impl Sections {
-    /// Fills the skipped field of queues that were decoded from a snapshot.
+    /// Sets `QueueSpec::stream`, which the encoding skips, in the queues that were decoded from a snapshot.
     pub(in crate::controller) fn mark_streams(&self, vhosts: &mut [VhostSnapshot]) {
         for queue in vhosts.iter_mut().flat_map(|vhost| &mut vhost.queues) {
             queue.spec.stream = self.streams.get(&queue.partition_group.0).copied();
@@ -99,7 +105,7 @@ impl Sections {
     }
 }
 
-/// Finds the streams of an image, and decides whether a declaration means a stream or an ordinary queue.
+/// A view of the image that finds streams, and decides whether a declaration means a stream or an ordinary queue.
 #[derive(Clone, Copy)]
 pub struct StreamCatalog<'a> {
     pub(super) image: &'a Image,
@@ -122,7 +128,8 @@ impl StreamCatalog<'_> {
         typed.as_ref().unwrap_or(spec).arguments.queue_type.as_deref() == Some(TYPE)
     }
 
-    /// Turns the declaration of a queue into that of a stream where it means one. For the proposer.
+    /// Converts a queue declaration that means a stream into a stream declaration, and validates the `max-age` of a
+    /// policy. The proposer calls this before it proposes the change.
     ///
     /// # Errors
     /// The change has a flag or an argument that a stream cannot honour.
@@ -151,7 +158,7 @@ impl StreamCatalog<'_> {
     }
 }
 
-/// Tells whether the switch has changed.
+/// Enables or disables the creation of streams, and returns whether the setting changed.
 pub(in crate::controller) fn switch_streams(image: &mut Image, switch: StreamSwitch) -> bool {
     let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
     std::mem::replace(&mut sections.streams_enabled, switch.enabled) != switch.enabled
@@ -179,7 +186,7 @@ pub(super) fn declare_stream(
     queues::declare_queue(image, vhost, NewQueue { spec, ..queue }, terms)
 }
 
-/// Keeps the sections in step with a queue that comes or goes.
+/// Records a new stream in the sections, or removes a deleted one. Does nothing for an ordinary queue.
 pub(super) fn note_stream(image: &mut Image, queue: &Queue, exists: bool) {
     let Some(origin) = queue.spec.stream else { return };
     let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);

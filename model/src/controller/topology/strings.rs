@@ -1,6 +1,7 @@
-//! The one log of Redis' strings. Its topic has a name that no client can give to a topic, and its stream stands in no
-//! virtual host, so the log collides with nothing. Invariant: no lookup by name finds the log, except
-//! [`Image::any_topic`].
+//! The single log that stores all Redis strings. No client can create a topic with its name, and its stream belongs to
+//! no virtual host, so the log cannot collide with a client's topic or queue.
+//!
+//! Invariant: [`Image::any_topic`] is the only lookup by name that finds the log.
 
 use std::sync::Arc;
 
@@ -16,20 +17,21 @@ use crate::controller::{Image, NewTopic, topics};
 use crate::ids::TopicId;
 use crate::stream::StreamLimits;
 
-/// Makes the log if it is missing and the limits have version 1. Otherwise replaces the version before.
+/// Creates the log of Redis strings, or updates its limits. The version in `limits` must be 1 for a new log, and
+/// otherwise one more than the stored version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutStrings {
-    /// The log's topic; for a new log a random id.
+    /// The id of the log's topic. For a new log, the proposer chooses it at random.
     pub topic: TopicId,
     pub limits: StreamLimits,
     /// The configs of a new topic.
     pub configs: Configs,
-    /// The log that a new one takes the place of, provided that it is sealed and its limits have this version.
+    /// The topic id and the limits version of the log that the new log replaces. The old log must be sealed.
     pub replaces: Option<(TopicId, u64)>,
 }
 
 impl<'a> StreamCatalog<'a> {
-    /// The stream that holds Redis' strings, once it is made.
+    /// The stream that stores the Redis strings, or `None` until it is created.
     pub fn strings(self) -> Option<&'a Arc<Queue>> {
         self.image.queue_of_topic(self.image.any_topic(STRINGS_TOPIC)?.id)
     }
@@ -57,7 +59,7 @@ pub(super) fn put_strings(image: &mut Image, put: PutStrings, terms: &Terms) -> 
     Ok(true)
 }
 
-/// The old log stays if the new one finds no nodes.
+/// Creates the log, and deletes the previous one. Works on a copy, so that the old log stays if placement fails.
 fn make_strings(image: &mut Image, new: NewTopic, terms: &Terms) -> Result<(), TopologyError> {
     let mut draft = image.clone();
     if let Some(old) = image.any_topic(STRINGS_TOPIC) {
@@ -74,7 +76,8 @@ fn make_strings(image: &mut Image, new: NewTopic, terms: &Terms) -> Result<(), T
     Ok(())
 }
 
-/// Derives the stream from its topic, since a snapshot holds only the streams of virtual hosts.
+/// Builds and indexes the stream of the Redis strings from its topic. A snapshot does not contain this stream, because
+/// the stream belongs to no virtual host.
 pub(in crate::controller) fn index_strings(image: &mut Image) -> Option<Arc<Queue>> {
     let topic = image.any_topic(STRINGS_TOPIC)?;
     let log = Arc::new(Queue {

@@ -1,6 +1,11 @@
-//! Streams that listen to subjects. Their subjects are bindings of the exchange `amq.nats`, and their rules are in the
-//! section `subject_streams`. Invariants: one command changes both, and no other changes those bindings; no subject
-//! belongs to two streams of a virtual host; such a stream has a topic of its own.
+//! NATS streams, which store the messages that are published to their subjects.
+//!
+//! Each subject of a stream is a binding of the topic exchange `amq.nats`, so NATS messages are routed like AMQP
+//! messages. `Sections::subject_streams` stores the stream's subjects and limits. An update carries the next version of
+//! the limits, so the controller rejects the second of two concurrent updates.
+//!
+//! Invariants: one command changes both the bindings and the section, and clients cannot bind or unbind a stream's
+//! subjects. No subject belongs to two streams of a virtual host. Each such stream has a topic that was created for it.
 
 use std::sync::Arc;
 
@@ -17,35 +22,36 @@ use crate::ids::{GroupId, TopicId};
 use crate::stream::StreamLimits;
 use crate::{limits, subject};
 
-/// The topic exchange that gets what is published to subjects. It is made on first use, since a longer list of built-in
-/// exchanges would change the result of stored commands.
+/// The topic exchange that receives the messages published to NATS subjects. It is created on first use, because adding
+/// a predeclared exchange would change the result of commands that are already in the Raft log.
 pub const SUBJECTS_EXCHANGE: &str = "amq.nats";
-/// The subjects of one stream.
+/// The maximum number of subjects of one stream.
 const SUBJECTS_MAX: usize = 256;
-/// A stream on these would store the requests to the node, or the answers of other clients.
+/// A stream may not listen to these subjects, because it would store API requests or the replies to other clients.
 const NOT_STORED: [&str; 5] = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$SYS.>", "_INBOX.>"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectStream {
-    /// Patterns, none with the word `#`.
+    /// The subject patterns. None has the token `#`, which is a wildcard in a binding key.
     pub subjects: Vec<String>,
     #[serde(rename = "keeping")]
     pub limits: StreamLimits,
-    /// Whatever the door wants to remember.
+    /// Additional stream settings that the JetStream code stores. The controller does not interpret them.
     pub note: String,
 }
 
-/// Creates a stream if its rules have version 1, and otherwise replaces the version before.
+/// Creates or updates a NATS stream. The version in its limits must be 1 for a new stream, and otherwise one more than
+/// the stored version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutStream {
     pub name: String,
-    /// The stream's topic; for a new stream a random id.
+    /// The id of the stream's topic. For a new stream, the proposer chooses it at random.
     pub topic: TopicId,
     pub stream: SubjectStream,
 }
 
 impl SubjectStream {
-    /// For the proposer. The error is a sentence for the client.
+    /// Validates the subjects before the change is proposed. The error is a message for the client.
     pub fn check_patterns(&self) -> Result<(), String> {
         let subjects = &self.subjects;
         if subjects.len() > SUBJECTS_MAX {
@@ -55,7 +61,7 @@ impl SubjectStream {
             if !subject::is_valid(pattern) || pattern.split('.').any(|word| word == "#") {
                 return Err(format!("invalid subject \"{pattern}\""));
             }
-            // A pattern such as `*.created` matches none of those subjects that clients really use.
+            // A pattern such as `*.created` overlaps the reserved subjects only in theory, so it is allowed.
             let is_narrow = pattern.starts_with("*.") && !subject::has_wildcard(&pattern[2..]);
             let reserved = NOT_STORED.into_iter().filter(|_| !is_narrow);
             let mut others = subjects[..place].iter().map(String::as_str).chain(reserved);
@@ -77,7 +83,7 @@ impl SubjectStream {
 }
 
 impl Vhost {
-    /// Returns whether the exchange is new.
+    /// Creates the exchange `amq.nats` if it is missing, and returns whether it was created.
     pub(super) fn add_subjects_exchange(&mut self) -> bool {
         let is_new = self.exchange(SUBJECTS_EXCHANGE).is_none();
         if is_new {
@@ -132,6 +138,8 @@ pub(super) fn put_stream(image: &mut Image, vhost: &str, put: PutStream, terms: 
     let before =
         known.as_ref().filter(|known| known.topic == put.topic).and_then(|it| image.streams().subject_stream(it));
     let before = before.cloned();
+
+    // A retry of a command that has succeeded changes nothing, and must not fail the version check.
     if before.as_deref() == Some(&put.stream) {
         return Ok(false);
     }
@@ -148,7 +156,7 @@ pub(super) fn put_stream(image: &mut Image, vhost: &str, put: PutStream, terms: 
         streams::declare_stream(image, vhost, NewStream::of_own_topic(&put.name, put.topic, Origin::Nats), terms)?;
     }
     let within = Arc::make_mut(&mut image.topology).vhost_mut(vhost)?;
-    // The stream of a repeated command may have been deleted since.
+    // If this command is a retry, its stream may have been deleted since the first attempt.
     let Some(group) = within.queue(&put.name).map(|queue| queue.partition_group) else { return Ok(false) };
     within.add_subjects_exchange();
     before.iter().flat_map(|before| before.bindings(&put.name)).for_each(|binding| _ = within.unbind(&binding));
@@ -158,6 +166,7 @@ pub(super) fn put_stream(image: &mut Image, vhost: &str, put: PutStream, terms: 
     Ok(true)
 }
 
+/// Stores the subjects and limits of the stream in `group`, and records the partition as changed.
 pub(super) fn put_rules(image: &mut Image, group: GroupId, rules: SubjectStream) {
     image.record_change(group);
     let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);

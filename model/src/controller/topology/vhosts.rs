@@ -1,4 +1,6 @@
-//! Virtual hosts: each has queues, exchanges and bindings of its own. Invariant: the default one is always there.
+//! Creates and deletes virtual hosts, which are separate namespaces for queues, exchanges, bindings and policies.
+//!
+//! Invariant: the default virtual host always exists.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +20,13 @@ use crate::size::stored;
 pub struct VhostMetadata {
     pub description: String,
     pub tags: Vec<String>,
-    /// The type of new queues that name none. It decides which policies apply to them.
+    /// The type of a new queue that is declared without one. The type determines which policies apply to the queue.
     pub default_queue_type: Option<String>,
 }
 
 impl VhostMetadata {
-    /// Gives a new queue the default type. As in RabbitMQ a temporary queue stays classic, which is what no type means.
+    /// Gives a new queue without a type the default type. As in RabbitMQ, a transient, auto-delete or exclusive queue
+    /// stays classic, which is represented by the absence of a type.
     pub(super) fn typed(&self, mut spec: QueueSpec) -> QueueSpec {
         if spec.arguments.queue_type.is_none() && spec.durable && !spec.auto_delete && spec.exclusive.is_none() {
             spec.arguments.queue_type = self.default_queue_type.clone().filter(|kind| kind != "classic");
