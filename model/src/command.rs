@@ -352,7 +352,7 @@ mod tests {
         assert_eq!(payload.header(), Err(Error::Parts(1)));
     }
 
-    /// A header of hostile fields under a permission checksum, and bytes after it.
+    /// A header of hostile fields under a correct checksum, and bytes after it.
     fn forged(head: &[u8], lengths: &[u32], rest: &[u8]) -> Bytes {
         let mut bytes = head.to_vec();
         bytes[0] = FORMAT;

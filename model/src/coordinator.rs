@@ -144,7 +144,7 @@ pub enum Reply {
     Share(Result<ShareSummary, Code>),
 }
 
-/// The Kafka error codes a group can reject with.
+/// The Kafka error codes with which a group can reject a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[repr(i16)]
 pub enum Code {

@@ -1,5 +1,5 @@
 //! Golden bytes of entries, and the digests of a log: replicas compare those (`tests/golden.rs`).
-//! The number of a directory is that of the directory format.
+//! Each directory of golden files is named after a format of the data directory.
 //! Commands in entries are pinned where they are encoded (`raft/golden`).
 
 #[path = "../../tests/golden.rs"]

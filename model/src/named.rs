@@ -5,7 +5,7 @@
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-/// A command, a row or a question. Decoding fails at an unknown field, since acting on the rest could be wrong.
+/// A command, a row or a request. Decoding fails at an unknown field, since acting on the rest could be wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Named<T>(pub T);
 

@@ -171,7 +171,7 @@ impl StreamState {
         self.is_upgraded() && self.own_bytes() + limits::STREAM_BYTES_SPARE >= limits::STREAM_BYTES_MAX
     }
 
-    /// How near the stream is to refusing a new key, by its state or by its limit in bytes.
+    /// How near the stream is to rejecting a new key, by its state or by its limit in bytes.
     pub fn fill_percent(&self) -> u8 {
         let of_state = (self.own_bytes() * 100 / (limits::STREAM_BYTES_MAX - limits::STREAM_BYTES_SPARE)) as u64;
         let of_records = self.limits.bytes.and_then(|max| self.sizes.total.saturating_mul(100).checked_div(max));

@@ -25,7 +25,7 @@ pub struct Begin {
     pub number: u64,
     /// The coordinator: a partition of `__consumer_offsets`.
     pub shard: i32,
-    /// Of the transactional id. A writer must name that id, and so have the permission to it.
+    /// Of the transactional id. A writer must name that id, and so have the permission for it.
     pub digest: u128,
 }
 

@@ -1,4 +1,4 @@
-//! The command line, whose server has all doors.
+//! The command line, with every protocol built into `flotilla server`.
 use std::process::ExitCode;
 
 pub use node_cli::*;

@@ -1,5 +1,8 @@
-//! The Flotilla server as a library: the core with all its doors (ADR 026). `run` is one node, a future over three
-//! seams. Only assembles, and gives each part its public path.
+//! The Flotilla server as a library. `run` runs one node with every protocol, on the network, clock and storage engine
+//! of a `Platform`.
+//!
+//! This crate has no logic of its own. It connects `node_server` to the protocol crates, and re-exports the modules of
+//! the crates in `node/` under their public paths (ADR 071).
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "rocks")]

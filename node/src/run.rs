@@ -1,4 +1,4 @@
-//! A node with all doors. Programs are written against these functions, so their signatures never change.
+//! A node with all protocols. Programs are written against these functions, so their signatures never change.
 use std::net::SocketAddr;
 
 use model::GroupId;

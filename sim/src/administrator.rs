@@ -99,7 +99,7 @@ pub struct Administrator {
     resting: VecDeque<Password>,
     last_user: u32,
     rule_maker: RuleMaker,
-    /// Whether the workload needs the permission to transactional ids.
+    /// Whether the workload needs the permission for transactional ids.
     has_transactions: bool,
 }
 

@@ -75,7 +75,7 @@ impl View {
 pub struct Machine {
     /// The number of its host. That is also its node id, unless [`Machine::start_on`] configures another.
     pub host: u32,
-    /// Whether its processes open the NATS door.
+    /// Whether its processes open the NATS listener.
     pub has_nats: bool,
     pub rack: Option<&'static str>,
     has_issuers: bool,

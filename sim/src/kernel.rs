@@ -39,7 +39,7 @@ pub enum Call {
     Connect(String, oneshot::Sender<io::Result<Stream>>),
 }
 
-/// The network seam of a process: its kernel's system calls.
+/// Implements the platform's network trait for a process, with the system calls of its kernel.
 pub struct SimNet(pub mpsc::Sender<Call>);
 
 /// A listening socket of a process.

@@ -1,6 +1,6 @@
 //! A deterministic simulation of a whole cluster in one process: the seed decides the run.
 //! `sim seed N` runs one seed and prints its story; the other commands run many, each in its own process.
-//! The product's node runs unchanged; only its seams (network, clock, disk) are simulated.
+//! The product's node runs unchanged; only its platform (network, clock, disk) is simulated.
 #![deny(unsafe_code)]
 
 mod administrator;

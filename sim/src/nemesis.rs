@@ -1,6 +1,6 @@
 //! Draws the fault schedule of a seed from a random subset of the scenarios ("swarm testing"). Faults run for a while;
 //! then all are healed and the cluster must work again.
-//! Invariant (`law`): no schedule could lose an acknowledged record without a bug, or the run would prove nothing.
+//! Invariant (`law.rs`): no schedule could lose an acknowledged record without a bug, or the run would prove nothing.
 
 pub mod focus;
 pub mod law;

@@ -27,7 +27,7 @@ const SMALL_WRITE_BYTES_MAX: usize = 1_400;
 pub enum Filter {
     /// The connections that the first node opens, or has opened, carry nothing in either direction.
     DropConnections,
-    /// Those connections are reset, and new ones are rejected.
+    /// Those connections are reset, and new ones are refused.
     RefuseConnections,
     /// A large write never arrives, as with a wrong MTU. It holds up all later bytes of its connection.
     DropLargeWrites,
@@ -122,7 +122,7 @@ impl Network {
         });
     }
 
-    /// Whether new connections from one end to the other are rejected.
+    /// Whether new connections from one end to the other are refused.
     pub fn rejects(&self, from: End, to: End) -> bool {
         self.state.lock().has_filter(from, to, Filter::RefuseConnections)
     }

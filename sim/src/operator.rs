@@ -25,7 +25,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Work that the world spawns in the process of any running node.
 pub type RoomCall = Box<dyn FnOnce(NodeHandles) -> BoxFuture<'static, ()>>;
 
-/// The clients' way to the rooms of a node.
+/// Lets the clients call the services of a node.
 #[derive(Clone)]
 pub struct RoomCalls(pub mpsc::Sender<RoomCall>);
 

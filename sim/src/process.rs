@@ -86,7 +86,7 @@ impl Process {
         self.runtime.spawn(work);
     }
 
-    /// The node's rooms, once it has started. The simulation only reads them.
+    /// The node's handles, once it has started. The simulation only reads them.
     pub fn handles(&self) -> Option<NodeHandles> {
         self.handles.lock().clone()
     }

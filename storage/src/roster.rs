@@ -1,5 +1,5 @@
-//! The roster: one row about the directory's cluster, whose type the node chooses. The node writes it when it founds or
-//! joins the cluster, and reads it at every start.
+//! The roster: one row about the data directory's cluster, whose type the node chooses. The node writes it when it
+//! founds or joins the cluster, and reads it at every start.
 
 use bytes::Bytes;
 use model::GroupId;

@@ -133,7 +133,7 @@ fn working_clients_go_from_an_open_cluster_to_a_closed_one_by_the_manual() {
     finish(programs);
 }
 
-/// Every user tries the logs of the clients of Kafka, AMQP and Redis, each through its door.
+/// Every user tries the logs of the clients of Kafka, AMQP and Redis, each through its protocol.
 fn reads_no_other_log(servers: &Servers) {
     let mut reader = program(servers, &servers.nodes[0], "reader", &CLIENTS[0]);
     for Client { user, .. } in CLIENTS {

@@ -1,4 +1,4 @@
-//! Quotas with the Python clients of all four doors, on one node, since each node has its own meters.
+//! Quotas with the Python clients of all four protocols, on one node, since each node has its own meters.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The rules of the repository as tests: budgets, imports between crates, rooms and files, the names in the root
+//! The rules of the repository as tests: budgets, imports between crates, modules and files, the names in the root
 //! directory.
 //! Reads the tree only. A rule that is not checked here is not a rule.
 

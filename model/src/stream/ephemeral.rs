@@ -10,7 +10,7 @@ pub struct Ephemeral {
     pub has_acks: bool,
     /// The user that has made the consumer, if its client had logged in.
     pub maker: Option<String>,
-    /// The maker had no permission to the name, so a durable consumer or a group of that name replaces the consumer.
+    /// The maker had no permission for the name, so a durable consumer or a group of that name replaces the consumer.
     pub yields_name: bool,
 }
 

@@ -1,6 +1,8 @@
-//! The HTTP listener: metrics, health and the admin API with its OpenAPI document. `listener` bounds the connections,
-//! `budget` their memory, `foreign` keeps other sites' web pages out, and `guard` asks who calls. Never decides
-//! anything, never reaches below the rooms.
+//! Serves the admin port over HTTP: metrics, health checks, the admin API with its OpenAPI document, and RabbitMQ's
+//! management API. The handlers translate requests into calls to the node's services, which make all decisions.
+//!
+//! `listener` limits the connections, and `budget` limits their memory. `foreign` rejects requests from the web pages
+//! of other sites, and `guard` authenticates the caller.
 #![forbid(unsafe_code)]
 
 mod acls;

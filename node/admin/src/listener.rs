@@ -1,5 +1,5 @@
-//! The seam's listener as axum wants it. A connection holds a permit. A client has `CLIENT_TIME` to take a response and
-//! send its next request, however slowly it trickles; the time in which the node works on a request does not count.
+//! Adapts the platform's `Listener` to axum. A connection holds a permit. A client has `CLIENT_TIME` to take a response
+//! and send its next request, however slowly it trickles; the time in which the node works on a request does not count.
 //! Invariant: probes get in. Without a free permit, the connection that has waited longest for its client is cut, and
 //! the node never works on the requests of all connections at once.
 

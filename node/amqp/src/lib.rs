@@ -1,5 +1,7 @@
-//! The AMQP 0-9-1 listener: translates RabbitMQ's protocol into calls on [`AmqpHandles`]. Owns connections and
-//! channels, one task each. Never names another protocol, never reaches below its rooms.
+//! Serves AMQP 0-9-1, the protocol of RabbitMQ's clients. Each connection and each channel runs as one task, which
+//! translates the client's methods into calls to the services in [`AmqpHandles`].
+//!
+//! This crate reaches queues and messages only through those services, and depends on no other protocol.
 #![forbid(unsafe_code)]
 
 use std::ops::Deref;
@@ -42,7 +44,7 @@ const CLEAN_UP_AGAIN: Duration = Duration::from_secs(1);
 /// Publishes that outlive their channels keep at most 1/`ORPHANS_PART` of the request budget.
 const ORPHANS_PART: usize = 8;
 
-/// The rooms that AMQP clients may use.
+/// The services that AMQP clients may use.
 #[derive(Clone)]
 pub struct AmqpHandles {
     pub access: Access,

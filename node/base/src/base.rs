@@ -1,5 +1,5 @@
-//! What all rooms of a node stand on: configuration, clock, metrics, the controller's image, the router, peers and the
-//! disk's state. Every room dereferences to [`Base`]. Never knows a room.
+//! The state that all services of a node share: the configuration, the clock, the metrics, the controller's image, the
+//! router, the peers and the state of the disk. [`Base`] depends on none of those services.
 mod advice;
 mod call;
 pub mod compression;

@@ -1,4 +1,4 @@
-//! The configuration of one server, already checked: what `node::run` obeys.
+//! The validated configuration of one server.
 //! Owns the meaning and the defaults of every setting; loading from file, environment and flags fills this struct.
 //! Never reads anything itself.
 mod archive;
@@ -38,7 +38,7 @@ use units::HostPort;
 pub struct Config {
     /// This node's id, 1 and up, unique in the cluster for ever.
     pub node_id: u32,
-    /// Reject to start in, found or join a cluster of another id, when set.
+    /// If set, the node does not start in, bootstrap or join a cluster with another id.
     pub cluster_id: Option<String>,
     /// The data directory; it belongs to one node id.
     pub data: PathBuf,

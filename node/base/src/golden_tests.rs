@@ -1,5 +1,5 @@
 //! Golden bytes of what nodes say to each other (`tests/golden.rs`).
-//! The number of a directory is that of the peer format, or of the directory format.
+//! Each directory of golden files is named after a peer format, or after a format of the data directory.
 mod backups;
 mod control;
 mod frames;

@@ -66,7 +66,7 @@ use listener::Services;
 use messages::{BootstrapRequest, BootstrapResponse};
 use round_trips::RoundTrips;
 
-/// How long a bootstrap request waits for its answer: a join includes a controller commit.
+/// How long a bootstrap request waits for its response: a join includes a controller commit.
 const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a starting node waits for the first heartbeat of a running node, which has to connect anew.
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -82,7 +82,7 @@ pub struct Peers {
     connector: Arc<Connector>,
     tasks: Tasks,
     stop: Stop,
-    /// Weak, because the services hold the rooms, which hold the peers.
+    /// Weak, because the request dispatcher holds the node's handles, which hold the peers.
     own_services: OnceLock<Weak<dyn Services>>,
     links: Mutex<BTreeMap<NodeId, Arc<Pair>>>,
     /// Set by the first heartbeat. Until then nothing has checked this machine's clock.
@@ -124,7 +124,7 @@ impl Peers {
         let _or_alone = timeout(FIRST_HEARTBEAT_TIMEOUT.saturating_sub(waited), self.heard.wait()).await;
     }
 
-    /// Lets `services` answer the questions that this node asks itself, for as long as the listener holds them.
+    /// Lets `services` serve the requests that this node sends to itself, for as long as the listener holds them.
     pub fn set_own_services(&self, services: &Arc<dyn Services>) {
         let _set_once = self.own_services.set(Arc::downgrade(services));
     }
@@ -169,7 +169,7 @@ impl Peers {
         links.get(&node).is_some_and(|pair| pair.control.is_up())
     }
 
-    /// The nodes that rejected a TCP connection, each with the time of the last rejection.
+    /// The nodes that refused a TCP connection, each with the time at which it last did so.
     pub fn rejections(&self) -> Vec<(NodeId, Instant)> {
         let links = self.links.lock();
         links.iter().filter_map(|(node, pair)| Some((*node, pair.control.refused_at()?))).collect()
@@ -196,7 +196,7 @@ impl Peers {
         link.is_up().then(|| link.format())
     }
 
-    /// Sends a question to `to`, whose format must have the question.
+    /// Sends a request to `to`, whose peer format must support the request.
     pub(crate) fn call_node(
         &self,
         to: NodeId,
@@ -275,7 +275,7 @@ impl Peers {
     /// Sends one bootstrap request to `address` on a new connection. Also returns that connection's local address.
     ///
     /// # Errors
-    /// The connection fails, the node rejects, or the deadline passes.
+    /// The connection fails, the node rejects the request, or the deadline passes.
     pub async fn bootstrap(
         &self,
         address: &str,
@@ -328,7 +328,7 @@ impl raft::Transport for Peers {
             head: request.head,
             body: request.body,
         });
-        // A leader stamps and expires by its clock, so no answer may make this node lead before that is checked. The
+        // A leader stamps and expires by its clock, so no response may make this node lead before that is checked. The
         // controller expires nothing, and has to run for nodes to learn each other's addresses.
         let unheard = (group != GroupId::CONTROLLER && !self.heard.initialized()).then(|| self.heard.clone());
         Box::pin(async move {

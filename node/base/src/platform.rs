@@ -1,4 +1,4 @@
-//! The seams between the node and the world: network, clock, storage engine and the stop signal, as trait objects.
+//! The platform traits, through which a node reaches the network, the clock, the storage engine and the stop signal.
 //! Owns the real (tokio) implementations; the simulation brings its own, and both run the same compiled node.
 //! Invariant: outside this file the node reads no wall clock, opens no socket and starts no thread.
 pub mod files;

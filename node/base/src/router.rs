@@ -1,5 +1,5 @@
 //! Where every Raft group is: the replicas that run here, and the groups that other nodes report leading.
-//! Owns the tables of local partitions and of peers' heartbeats. Actors fill them and the rooms read them.
+//! Owns the tables of local partitions and of peers' heartbeats. Actors fill them and the services read them.
 //! Invariant: reading never waits. Never starts or stops anything.
 pub mod budget;
 mod chain;

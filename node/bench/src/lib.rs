@@ -1,7 +1,9 @@
-//! `flotilla bench`: measures a running cluster, or with --dev a throw-away one, by the Kafka protocol.
-//! Owns the load, the clocks and the report; every figure of a report comes from one run. Latency counts from the
-//! intended send time. All of it runs on one thread, so that it takes one core at most; only the consumers of
-//! `catch-up` have one of their own.
+//! Implements `flotilla bench`, which measures a running cluster through the Kafka protocol. With `--dev`, the command
+//! starts a temporary cluster and measures that one.
+//!
+//! This crate generates the load, times it and writes the report. All figures of a report come from the same run, and
+//! latency is measured from the time at which a message should have been sent. The benchmark runs on one thread, so
+//! that it uses at most one CPU core. Only the consumers of `catch-up` have a thread of their own.
 #![forbid(unsafe_code)]
 
 mod beside;

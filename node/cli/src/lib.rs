@@ -1,6 +1,8 @@
-//! The command line: noun, then verb; one file per noun, and `node_tools` for what they share.
-//! Owns parsing, the runtime of a command and its exit code.
-//! Tables for people, `-o json` for programs, errors on standard error with exit code 1 (2 for a bad command line).
+//! The `flotilla` command line. This crate parses the arguments, runs the command and chooses the exit code. A command
+//! is a noun followed by a verb, and each noun has its own file. The code that commands share is in `node_tools`.
+//!
+//! Commands print tables, or JSON with `-o json`. Errors go to standard error, with exit code 1, or 2 if the command
+//! line is invalid.
 #![forbid(unsafe_code)]
 
 mod acl;

@@ -1,4 +1,4 @@
-//! `flotilla tls ...` and `flotilla login ...`: the cluster's CA, and the two switches that close its doors.
+//! `flotilla tls ...` and `flotilla login ...`: the cluster's CA, and the switches that require TLS and logins.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
 //! `flotilla server`: one node in this process until SIGTERM, SIGINT or the end of its parent.
-//! Owns the real seams and the runtime; everything else is `node::run`.
+//! Creates the real platform and the runtime, and leaves the rest to `node_server`.
 
 mod gate;
 mod shutdown;

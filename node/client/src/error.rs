@@ -7,7 +7,7 @@ use wire::kafka::ErrorCode;
 /// One failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The connection or its TLS was rejected, or the name does not resolve.
+    /// The connection was refused, its TLS handshake was rejected, or the name does not resolve.
     #[error("cannot connect to {address}: {cause}{}", connect_hint(.cause))]
     Connect { address: String, cause: io::Error },
     /// The connection ended before the answer came.
@@ -19,7 +19,7 @@ pub enum Error {
     /// Client and server have no version of the request in common.
     #[error("the server does not support {0}")]
     Unsupported(&'static str),
-    /// The server rejected.
+    /// The server rejected the request.
     #[error("{code}{}", explained(*.code, .message.as_deref()))]
     Code {
         /// Kafka's code.

@@ -1,6 +1,8 @@
-//! A small Kafka client for the commands, the probe of `dev` and the load generator: it speaks the protocol, because
-//! the commands must work against any cluster. Owns connections, the map of brokers and leaders, and the retries.
-//! Invariant: one connection per broker, requests on it pipelined in call order. Never used by the server.
+//! A small Kafka client for the command line, the probe of `flotilla dev` and the benchmarks. These use the Kafka
+//! protocol because they must work with any cluster. The server never uses this crate.
+//!
+//! The client manages connections, tracks the brokers and the leaders of partitions, and retries requests. It keeps one
+//! connection to each broker, and pipelines requests on that connection in the order of the calls.
 #![forbid(unsafe_code)]
 
 mod admin;

@@ -1,7 +1,7 @@
 //! Authenticates and authorizes the clients of every protocol, and enforces their quotas.
 //!
 //! Users, rules, the certificate authority and the switches that enable them are part of the metadata image
-//! (`model::controller::security`). This module only reads them; `cluster::security` changes them. Invariant: every
+//! (`model::controller::security`). This module only reads them; `crate::security` changes them. Invariant: every
 //! decision follows the current image, so a change takes effect on a node as soon as the node has applied it.
 //!
 //! # Authentication
@@ -24,11 +24,11 @@
 //! Quotas are one table in the image (`model::controller::quotas`, ADR 035). Each node has a *meter* for each rate in
 //! use, which outlives connections so that reconnecting does not reset it (`quota`). A connection waits on its
 //! `Throttle` before it reserves memory or takes a message, and is charged for the bytes afterward. Connections that
-//! share a meter take turns. `cluster::connections` enforces `max-connections` and `max-channels`, and the controller's
+//! share a meter take turns. `crate::connections` enforces `max-connections` and `max-channels`, and the controller's
 //! state machine enforces `max-queues`.
 //!
-//! An AMQP consumer's rate lowers its credit, so messages wait in their queue (`delivery::queue::quota`). While a quota
-//! keeps a connection from being read, its acknowledgements wait in the socket. The node therefore renews the
+//! An AMQP consumer's rate lowers its credit, so messages wait in their queue (`node_delivery::queue::quota`). While a
+//! quota keeps a connection from being read, its acknowledgements wait in the socket. The node therefore renews the
 //! connection's queue deliveries and its leases on named cursors (`delivery::consumer::lease_renewal`).
 mod audit;
 mod authorize;
@@ -276,7 +276,8 @@ impl Access {
         if caller.lacks_tls() && self.switches().tls_required { Err(AccessError::TlsRequired) } else { Ok(()) }
     }
 
-    /// Waits until a change of security or an expired login makes `judge` reject, and returns that rejection.
+    /// Waits until a change of security or an expired login makes `judge` reject the caller, and returns that
+    /// rejection.
     pub async fn revoked<E>(&self, judge: impl Fn() -> Result<(), E>) -> E {
         let mut changes = self.0.changes.subscribe();
         loop {

@@ -2,13 +2,13 @@
 //! connection task is left.
 //!
 //! # Connections
-//! Each accepted connection enters the node's registry (`cluster::connections`); `rejections` handles connections over
+//! Each accepted connection enters the node's registry (`crate::connections`); `rejections` handles connections over
 //! the limit. The socket counts its own bytes, so a protocol adds only the user and the client's name. A connection's
-//! bytes and throttled time also count toward its user's metrics (`cluster::tally`). `write_buffer` holds the output
-//! that is waiting to be sent to a client.
+//! bytes and throttled time also count toward its user's metrics (`connections::user_metrics`). `write_buffer` holds
+//! the output that is waiting to be sent to a client.
 //!
 //! While the node is out of service, the listener drops the connections that have used a replicated log, and resets new
-//! connections of the protocols that cannot work without one (`cluster::outage`).
+//! connections of the protocols that cannot work without one (`verdict::outage`).
 //!
 //! # Memory and fairness
 //! A connection reserves memory from the node's budget before it reads a request (`budget`). The budget also keeps bulk
@@ -136,7 +136,7 @@ impl ClientListener {
 
     /// Serves a connection once the node is a member. Until then the node may take a closed cluster for open. It also
     /// knows no topic, and a producer that repeatedly gets "unknown topic" drops its records.
-    /// `closed` drops the connection, unless its door has taken that over.
+    /// `closed` drops the connection, unless the protocol has taken over that task.
     fn admit<F: Future<Output = ()>>(
         &self,
         stop: &Stop,

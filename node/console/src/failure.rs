@@ -1,4 +1,4 @@
-//! Why a page or an action fails: the status and the message for each room's error.
+//! Why a page or an action fails: the status and the message for each service's error.
 //! A bad parameter is 400, a missing thing 404, a rejection 409, and a leader that does not answer 503.
 
 use std::fmt::Display;

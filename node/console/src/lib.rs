@@ -1,6 +1,8 @@
-//! The web console on the admin port: `/` and `/console/NAME`. Renders what the rooms report and decides nothing.
-//! Invariants: maud escapes all text, nothing is inline, and no page asks another address. Names travel in the query,
-//! where any text is safe, and links are relative, so that a proxy may add a prefix.
+//! The web console, which the admin port serves at `/` and `/console/NAME`. The pages render what the node's services
+//! report, and those services make all decisions.
+//!
+//! Invariants: maud escapes all text, no script or style is inline, and no page loads anything from another address.
+//! Names are passed in the query string, where any text is safe. Links are relative, so that a proxy may add a prefix.
 #![forbid(unsafe_code)]
 
 mod actions;

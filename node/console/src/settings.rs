@@ -1,5 +1,5 @@
-//! The keys that forms offer, with their words, and stored values with their units. The rooms' parsers decide what is
-//! taken; a key that is not offered here can be typed as `name=value`.
+//! The keys that forms offer, with their words, and stored values with their units. The services' parsers decide what
+//! is taken; a key that is not offered here can be typed as `name=value`.
 
 use model::config::{self, Key, Kind, Rule, Support, TOPIC_KEYS};
 use model::controller::Topic;

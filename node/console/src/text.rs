@@ -100,7 +100,7 @@ pub fn nodes(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// A room's message with a capital and a full stop.
+/// A service's message with a capital and a full stop.
 pub fn sentence(message: &str) -> String {
     let mut rest = message.trim_end_matches('.').chars();
     format!("{}{}.", rest.next().unwrap_or(' ').to_ascii_uppercase(), rest.as_str())

@@ -2,7 +2,7 @@
 //!
 //! Every message is a Kafka record in a partition, and every partition is a Raft group. A plain Kafka consumer tracks
 //! its own offset. Other clients expect the server to choose their messages, and to redeliver those that they do not
-//! acknowledge. This module does that work for all protocols; the protocol crates translate their commands into calls
+//! acknowledge. This crate does that work for all protocols; the protocol crates translate their commands into calls
 //! to the components of `Delivery`.
 //!
 //! There are two delivery models. The leader of a *queue* pushes messages, and keeps only in memory which consumer
@@ -56,7 +56,7 @@
 //! # The path of a share fetch
 //!
 //! 1. The client sends ShareFetch to the partition's leader. The Kafka crate's `api/share_fetch.rs` passes the request
-//!    through this crate's `shares/fetch.rs` to `share_group/gateway.rs`, which finds the local log.
+//!    through `shares/fetch.rs` in `node_queues` to `share_group/gateway.rs`, which finds the local log.
 //! 2. `share_group/leader/fetch.rs` queues a take in `proposals.rs`.
 //! 3. `proposer.rs` lets `share_group/leader/plan.rs` choose the records, and commits the take together with the
 //!    request's acknowledgements.
@@ -171,7 +171,7 @@ pub use wait_queue::gateway::{WaitQueueGateway, Waiter};
 /// queue, but the image is assumed to lag by less than this timeout.
 const MISSING_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Gives a queue's leader access to exchanges, bindings and policies. The `queues` module implements this trait.
+/// Gives a queue's leader access to exchanges, bindings and policies. The crate `node_queues` implements this trait.
 pub trait Topology: Send + Sync {
     /// Returns the arguments with which the queue was declared, merged with those of its policy.
     fn arguments(&self, queue: &Queue) -> Arguments;

@@ -10,9 +10,9 @@
 //! - A consumer's *credit* is the number of messages that it may hold (AMQP's prefetch count).
 //!
 //! # Flow
-//! 1. `queues::publication` checks and routes a message. `gateway.rs` hands it to the link of each target queue, and
-//!    `gateway/link.rs` sends it to the leader as an `rpc::queues::Request`. Several requests can be in flight, and
-//!    `pipelines.rs` keeps them in order.
+//! 1. `publication.rs` in `node_queues` checks and routes a message. `gateway.rs` hands it to the link of each target
+//!    queue, and `gateway/link.rs` sends it to the leader as an `rpc::queues::Request`. Several requests can be in
+//!    flight, and `pipelines.rs` keeps them in order.
 //! 2. `leader/append.rs` appends the message as a record. The publisher's confirm follows the commit.
 //! 3. The loop in `leader.rs` picks a consumer with free credit (`leader/deliver.rs`), and pushes the message to that
 //!    consumer's gateway (`leader/push.rs`).
@@ -43,7 +43,7 @@
 //! Retention never deletes a message that the cursor needs, whereas Kafka's DeleteRecords settles the messages that it
 //! deletes. So that a few old messages cannot pin the log, the compaction pass relocates them once that frees half of
 //! the bytes. A node that is short of space asks the leaders of its queues to delete their oldest settled messages
-//! early (`queues::history`).
+//! early (`history.rs` in `node_queues`).
 pub(crate) mod gateway;
 pub(crate) mod handle;
 pub(crate) mod leader;

@@ -18,7 +18,7 @@ use crate::limits::{CLOSE_TIME, FRAME_BYTES_MAX, SILENT_BEATS_MAX};
 pub const CHANNEL: u16 = 1;
 /// With the last of these, a node sets `requeue` in the nack of a full queue.
 const CAPABILITIES: [&str; 3] = ["authentication_failure_close", "consumer_cancel_notify", "flotilla.nack_full"];
-/// A node rejects with these words at its own limit or a quota's, and takes the client once another has left.
+/// A node rejects a client with these words at its own limit or a quota's, and takes the client once another has left.
 const NO_PLACE: [&str; 3] = ["no place for another connection", "connection limit (", "number of channels opened"];
 const READ_BYTES: usize = 32 << 10;
 

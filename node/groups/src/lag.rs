@@ -21,7 +21,7 @@ use wire::kafka::subscription;
 use crate::trend::Trend;
 use crate::{ConsumerGroup, CoordinatorError, GroupMember, Groups, NotReported, PartitionLag};
 
-/// Offsets in one question, far below what a frame may hold.
+/// Offsets in one request, far below what a frame may hold.
 const PLACES_MAX: usize = 2_000;
 
 /// The last sample of each lag.
@@ -124,7 +124,7 @@ impl Groups {
     /// # Errors
     /// Why the coordinator does not answer.
     pub async fn consumer_group(&self, id: &str) -> Result<Option<ConsumerGroup>, NotReported> {
-        // No client can have sent a longer id, and it would not fit the question to the coordinator.
+        // No client can have sent a longer id, and it would not fit the request to the coordinator.
         if id.len() > i16::MAX as usize || self.shard(id).is_none() {
             return Ok(None);
         }

@@ -1,7 +1,7 @@
 //! Coordinates Kafka consumer groups and transactions.
 //!
 //! Each group id or transactional id hashes to a *coordinator shard*. A shard is a partition of `__consumer_offsets`
-//! whose Raft group replicates `model::coordinator` instead of records (ADR 009). This module finds the shard of an id,
+//! whose Raft group replicates `model::coordinator` instead of records (ADR 009). This crate finds the shard of an id,
 //! and its replica if this node is the leader. Reads use the state machine after a quorum has confirmed the leader.
 //! Other requests go to the shard's actor (`coordinator`).
 //!

@@ -21,7 +21,7 @@ use utoipa::ToSchema;
 
 use crate::{CHECK_INTERVAL, COORDINATOR_TIMEOUT, ConsumerGroup, CoordinatorError, Groups, NotReported};
 
-/// Offsets in one commit: with the longest topic names they still fit a question.
+/// Offsets in one commit: with the longest topic names they still fit a request.
 const OFFSETS_MAX: usize = 100;
 
 /// A reset of a group's committed offsets.

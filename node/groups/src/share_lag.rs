@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::Groups;
 
-/// Logs in one question, far below what a frame may hold.
+/// Logs in one request, far below what a frame may hold.
 const LOGS_MAX: usize = 2_000;
 /// Leaves a group's report the time to ask for the ends of its partitions, although a leader hangs.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -121,7 +121,7 @@ impl Groups {
         group: &str,
         change: Option<ShareChange>,
     ) -> Result<Result<ShareSummary, Code>, ShareGroupError> {
-        // No share group has such an id, and it might not fit the question.
+        // No share group has such an id, and it might not fit the request.
         if group.len() > GROUP_ID_BYTES_MAX {
             let creates = change == Some(ShareChange::Create);
             return if creates { Err(CoordinatorError::LongGroupId.into()) } else { Ok(Err(Code::GroupIdNotFound)) };

@@ -247,7 +247,7 @@ impl Groups {
         })
     }
 
-    /// Checks that the cluster has transactions, and that the id fits a question.
+    /// Checks that the cluster has transactions, and that the id fits a request.
     fn check_id(&self, id: &str) -> Result<(), TransactionError> {
         self.check_level()?;
         Ok(check_length(id)?)
@@ -275,7 +275,7 @@ impl Groups {
     }
 }
 
-/// Parts the machine's rejection, which is an answer, from a failure to get one.
+/// Separates the state machine's rejection, which is a response, from a failure to get any response.
 fn verdict<T>(result: Result<T, CoordinatorError>) -> Result<Result<T, TransactionCode>, CoordinatorError> {
     match result {
         Err(CoordinatorError::Transaction(code)) => Ok(Err(code)),

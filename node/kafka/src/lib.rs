@@ -1,5 +1,7 @@
-//! The Kafka listener: translates requests into calls of the log, the groups and the cluster. Owns the connections and
-//! the table of APIs, with one file for each API in `api`. Never names another protocol.
+//! Serves the Kafka protocol. This crate manages the connections of Kafka clients, and translates their requests into
+//! calls to the services in `KafkaHandles`.
+//!
+//! `table` lists the supported APIs, and `api` has one file for each of them. This crate depends on no other protocol.
 #![forbid(unsafe_code)]
 
 use std::collections::BTreeSet;
@@ -49,7 +51,7 @@ const LISTENER: ListenerLabel = ListenerLabel { listener: "kafka" };
 /// The things of one request that the audit log names.
 const AUDITED_MAX: usize = 20;
 
-/// The rooms that Kafka clients may use.
+/// The services that Kafka clients may use.
 #[derive(Clone)]
 pub struct KafkaHandles {
     pub access: Access,

@@ -1,4 +1,4 @@
-//! `abort` and `finish`, which need no source. The cluster rejects to delete records that the source may lack.
+//! `abort` and `finish`, which need no source. The cluster refuses to delete records that the source may lack.
 
 use std::process::ExitCode;
 

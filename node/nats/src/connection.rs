@@ -160,7 +160,7 @@ async fn shut_out(client: &Client) -> &'static str {
 
 /// Tells the client of changes among the nodes, from its first PONG on. Ends when the client should go to another node,
 /// because this one is drained. A drain moves the clients that it finds, and those that come straight back. Later ones
-/// stay, as at the other doors: the node is ready, so a load balancer would bring them back again and again.
+/// stay, as with the other protocols: the node is ready, so a load balancer would bring them back again and again.
 async fn inform(client: &Client, greeting: Greeting, mut told: String, answered: tokio::sync::oneshot::Receiver<()>) {
     let mut situation = client.shared.situation.subscribe();
     let is_leaving = || Situation::of(&client.shared.handles.cluster).is_leaving;

@@ -1,6 +1,8 @@
-//! The NATS listener: translates the client protocol and JetStream's requests into calls on [`NatsHandles`]. Owns
-//! connections, one task each. Keeps no message, consumer or pending delivery itself, never names another door, never
-//! reaches below its rooms.
+//! Serves the NATS client protocol and the JetStream API. Each connection runs as one task, which translates the
+//! client's operations into calls to the services in [`NatsHandles`].
+//!
+//! Those services keep the messages, consumers and pending deliveries, and this crate reaches them in no other way. It
+//! depends on no other protocol.
 #![forbid(unsafe_code)]
 
 use std::ops::Deref;
@@ -51,7 +53,7 @@ const LISTENER: ListenerLabel = ListenerLabel { listener: "nats" };
 /// The pulls that wait on one node.
 const PULLS_MAX: usize = 100_000;
 
-/// The rooms that NATS clients may use.
+/// The services that NATS clients may use.
 #[derive(Clone)]
 pub struct NatsHandles {
     pub subjects: Subjects,

@@ -1,4 +1,4 @@
-//! Reads the configuration of a stream from a client's request. The core validates it.
+//! Reads the configuration of a stream from a client's request. `node_queues` validates it.
 pub use node_queues::subjects::jetstream::{Config, Echoed, Retention, StreamConfig, sort_out};
 
 use super::failure::{Failure, Result};

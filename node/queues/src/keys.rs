@@ -7,7 +7,8 @@
 //! # Flow
 //! `values.rs` sets and reads strings, `deadlines.rs` handles TTLs, and `listing.rs` lists and flushes strings. SET and
 //! SET NX are a single conditional append. Any other change of a key is a compare-and-swap: it reads the key from a
-//! leader that a quorum has confirmed, and then names the record that it has read (`delivery/stream/gateway/keyed.rs`).
+//! leader that a quorum has confirmed, and then names the record that it has read
+//! (`node/delivery/src/stream/gateway/keyed.rs`).
 //! If another client changed the key in between, the change starts again.
 //!
 //! # Failover
@@ -96,9 +97,8 @@ impl Keys {
             return self.queues.streams().stream_for(caller, action, key);
         }
 
-        // In the authorization mode `Watch`, a caller with neither right is served, and the missing permission is
-        // listed.
-        // That right should be `write` if the key may be a string.
+        // In the authorization mode `Watch`, a caller with neither permission is served, and the missing permission is
+        // listed. That permission should be `write` if the key may be a string.
         let has = |operation| self.access.has_permissions(caller, operation, &resource(key));
         let may_write = self.access.may(caller, Operation::Write, &resource(key));
         if may_write && (has(Operation::Write) || (self.queues.streams().strings_log().is_some() && !has(A::OPERATION)))

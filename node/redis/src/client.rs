@@ -261,7 +261,7 @@ impl Client {
         self.find(action, key)?.ok_or(Failure::NoKey)
     }
 
-    /// A further permission to a stream that is found.
+    /// A further permission for a stream that is found.
     pub fn also<A: Action>(&self, action: A, stream: &StreamHandle) -> Result<Permit<A, StreamHandle>> {
         Ok(self.access().authorize(&self.caller(), action, stream.clone())?)
     }

@@ -1,4 +1,4 @@
-//! Why a command has no result, and the rooms' errors in the words that Redis clients look for.
+//! Why a command has no result, and the services' errors in the words that Redis clients look for.
 use model::stream::{IdRejection, StreamRejection};
 use node_cluster::access::Forbidden;
 use node_delivery::{StreamError, Unavailability};

@@ -1,6 +1,8 @@
-//! The Redis listener: translates Redis' commands for streams and keys into calls on [`RedisHandles`].
-//! Owns connections, one task each. Keeps no key, entry, group or pending message itself, never names another door,
-//! never reaches below its rooms.
+//! Serves the Redis protocol for streams, keys and channels. Each connection runs as one task, which translates the
+//! client's commands into calls to the services in [`RedisHandles`].
+//!
+//! Those services keep the keys, entries, groups and pending messages, and this crate reaches them in no other way. It
+//! depends on no other protocol.
 #![forbid(unsafe_code)]
 
 use std::ops::Deref;
@@ -41,7 +43,7 @@ const REDIS_VERSION: &str = "7.4.0";
 /// The default of `stream-node-max-entries`.
 const BLOCK_ENTRIES: u64 = 100;
 
-/// The rooms that Redis clients may use.
+/// The services that Redis clients may use.
 #[derive(Clone)]
 pub struct RedisHandles {
     pub access: Access,

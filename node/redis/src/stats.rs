@@ -1,4 +1,4 @@
-//! The counters that INFO shows, of this node. Their names come from the table of commands and from the door's own
+//! The counters that INFO shows, of this node. Their names come from the table of commands and from the protocol's own
 //! errors, never from a client.
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -21,7 +21,7 @@ use crate::answers::is_plain;
 use crate::failure::Failure;
 use crate::transport::Transport;
 
-/// Bridges a lost connection or a busy moment. `RetryingStore` in the core bridges an outage.
+/// Bridges a lost connection or a busy moment. `RetryingStore` in `node_archive` bridges an outage.
 /// The first retry is quick, because the later requests of a transfer wait for it.
 const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig { init_backoff: Duration::from_millis(50), max_backoff: Duration::from_secs(2), base: 6.0 },

@@ -1,5 +1,7 @@
-//! The archive's store in an S3 bucket, and the only owner of `object_store`. Also fetches OAuth issuers' keys.
-//! Invariant: a request goes only where the settings say. Only `archive.role` makes the environment count.
+//! Stores the archive in an S3 bucket, and fetches the keys of OAuth issuers. No other crate uses `object_store`.
+//!
+//! Invariant: requests go only to the addresses that the settings name. The environment is consulted only if
+//! `archive.role` is set.
 #![forbid(unsafe_code)]
 
 mod answers;

@@ -1,4 +1,4 @@
-//! Dispatches requests to the rooms: those of other nodes, and the questions that this node asks itself.
+//! Dispatches peer requests to the node's services, whether another node or this node has sent them.
 use std::io;
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The rooms of a node together, for the callers that need them all: the node's start, its peers and the admin port.
+//! The handles of all services of a node, for the code that needs them all: startup, peer requests and the admin port.
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;

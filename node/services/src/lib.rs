@@ -1,4 +1,5 @@
-//! The services that span several of the crates below, and the handles through which a protocol reaches all of them.
+//! The services that combine several of the lower crates, such as `node_cluster`, `node_groups` and `node_queues`. This
+//! crate also defines `NodeHandles`, through which a protocol reaches the services of a node.
 //!
 //! - [`monitor`]: health findings, consumer lag and the history of metrics.
 //! - [`recovery`]: repairs the cluster after a majority is lost for good.

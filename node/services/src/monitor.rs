@@ -3,7 +3,7 @@
 //!
 //! `health` is the only place that evaluates the cluster's health. It returns *findings*, each with a severity and a
 //! message (`finding`), which the command line, the console and the metrics only display. Whether this particular node
-//! can serve clients is decided by `cluster::readiness`.
+//! can serve clients is decided by `node_cluster::health`.
 //!
 //! `consumer` converts consumer groups, queues and named cursors into rows of one type. The list of consumers, their
 //! findings, the charts and the lag alert all derive from these rows. `jetstream` arranges the same reports by stream

@@ -9,17 +9,17 @@ use crate::handles::NodeHandles;
 /// Serves one protocol. The task ends after the stop, once it has answered the requests that it has read.
 pub type Protocol = fn(ListenerContext) -> Task;
 
-/// What a door serves its clients with.
+/// Everything that a protocol needs to serve its clients.
 pub struct ListenerContext {
     pub handles: NodeHandles,
     pub extras: Extras,
-    /// Each door has its own, so that publishers blocked by a full disk do not starve the other protocols.
+    /// Each protocol has its own budget, so that publishers blocked by a full disk do not starve the other protocols.
     pub budget: Budget,
     pub listener: Box<dyn Listener>,
     pub stop: Stop,
 }
 
-/// The doors that a program is built with. A listener without its door is closed at the start.
+/// The protocols that a program is built with. A listener whose protocol is absent is closed when the node starts.
 #[derive(Clone, Copy, Default)]
 pub struct Protocols {
     pub admin: Option<Protocol>,

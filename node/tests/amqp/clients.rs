@@ -1,4 +1,4 @@
-//! The connections of all four doors in one list, of which RabbitMQ's API shows AMQP's alone.
+//! The connections of all four protocols in one list, of which RabbitMQ's API shows AMQP's alone.
 use std::net::SocketAddr;
 use std::time::Duration;
 

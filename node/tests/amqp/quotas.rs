@@ -1,4 +1,4 @@
-//! Quotas at the AMQP door. At one byte a second, the first message leaves a debt that outlasts any test.
+//! Quotas for AMQP clients. At one byte a second, the first message leaves a debt that outlasts any test.
 
 use std::time::Duration;
 

@@ -230,7 +230,7 @@ async fn the_leaders_of_a_new_topic_tell_its_offsets_at_once() {
         let topics = vec![ListOffsetsTopic { name, partitions: (0..6).map(earliest).collect(), ..Default::default() }];
         let list = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
 
-        // The questions begin before the topic exists, so that they meet each leader in its first moment.
+        // The requests begin before the topic exists, so that they meet each leader in its first moment.
         let is_created = Cell::new(false);
         let creating = async {
             assert_eq!(creator.call(7, &create).await.topics[0].error_code, 0);

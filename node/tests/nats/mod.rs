@@ -1,4 +1,4 @@
-//! What a node does for its NATS clients as for those of the other doors. The clients block the test's own thread,
+//! What a node does for its NATS clients as for those of the other protocols. The clients block the test's own thread,
 //! and the nodes run on the runtime's others.
 mod bursts;
 mod carried;

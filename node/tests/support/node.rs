@@ -194,7 +194,7 @@ pub async fn set_config(client: &mut Client, (resource_type, name): (i8, &str), 
     assert_eq!(try_config(client, resource_type, name, values).await, Ok(()));
 }
 
-/// Like [`set_config`], but the node may reject. Returns the error code and message.
+/// Like [`set_config`], but the node may reject the change. Returns the error code and message.
 pub async fn try_config(
     client: &mut Client,
     resource_type: i8,

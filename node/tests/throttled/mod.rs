@@ -1,4 +1,4 @@
-//! Quotas at the doors of NATS and Redis. At a byte a second any message makes a debt that outlasts its test, and only
+//! Quotas for NATS and Redis clients. At a byte a second any message makes a debt that outlasts its test, and only
 //! the quota's removal ends a wait. The clients block the test's own thread, and the node runs on the runtime's others.
 pub mod disk;
 mod nats;

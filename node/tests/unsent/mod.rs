@@ -1,4 +1,4 @@
-//! A delivery that never leaves the node is not counted, at the doors of NATS and Redis. A slow disk holds a take up,
+//! A delivery that never leaves the node is not counted for NATS and Redis clients. A slow disk holds a take up,
 //! as a lost majority does. The clients block the test's own thread, and the node runs on the runtime's others.
 mod nats;
 pub mod redis;

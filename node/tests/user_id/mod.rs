@@ -1,4 +1,4 @@
-//! Whose `user_id` a record keeps, at each door that takes a message's properties as a header.
+//! Whose `user_id` a record keeps, in each protocol that takes a message's properties as a header.
 use harness::nats::{Message, Nats};
 use model::controller::security::{Role, SecurityChange, UserChange};
 use node::access::{Caller, Permit, Principal};

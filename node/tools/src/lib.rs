@@ -1,6 +1,6 @@
-//! What the commands of `flotilla` share: credentials, the client of the admin API, prompts and output. This crate also
-//! has the commands that other commands build on. For example, a benchmark starts its cluster through [`dev`], which
-//! uses [`init`] and [`apply`].
+//! The code that the commands of `flotilla` share: credentials, the client of the admin API, prompts and output. This
+//! crate also has the commands that other commands build on. For example, a benchmark starts its cluster through
+//! [`dev`], which uses [`init`] and [`apply`].
 #![forbid(unsafe_code)]
 
 pub mod apply;

@@ -17,7 +17,7 @@ use crate::state_machine::Raft;
 use crate::types::Position;
 
 /// A woken leader stays awake at least this long. That allows a round of heartbeats, and prevents a hot loop when a
-/// follower rejects to sleep.
+/// follower refuses to sleep.
 const AWAKE_MIN: Duration = Duration::from_millis(500);
 /// The idle time after which a leader sleeps if it had no proposal in its term.
 const UNUSED: Duration = Duration::from_millis(200);

@@ -1,5 +1,5 @@
-//! L9: nobody who may is rejected for good. No node rejects what the rules that it has applied allow, and after healing
-//! the closed cluster admits every act of the tenant, whose last rules allow them all.
+//! L9: no authorized client is rejected permanently. No node rejects what the rules that it has applied allow, and
+//! after healing the closed cluster admits every act of the tenant, whose last rules allow them all.
 
 use model::controller::security::Authorization;
 

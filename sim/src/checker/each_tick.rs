@@ -22,7 +22,7 @@ pub struct EachTick {
     backups: BackupCovers,
     streams: StreamsAgree,
     counts: CountsAddUp,
-    /// Its questions change the course of a run, so a schedule has to ask for them.
+    /// This checker's requests change the course of a run, so a schedule has to enable it.
     deposed: Option<DeposedRefuses>,
     share_leaders: Option<ShareLeaders>,
 }

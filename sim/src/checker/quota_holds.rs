@@ -1,5 +1,6 @@
 //! S29: in no stretch of time does a node let a client id write, or read, more than its rate and a second's burst,
-//! over all doors and however often its clients reconnect. Only bodies count here, which is less than a node counts.
+//! over all protocols and however often its clients reconnect. Only bodies count here, which is less than a node
+//! counts.
 
 use std::ops::Range;
 use std::time::Duration;

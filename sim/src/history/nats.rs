@@ -1,4 +1,4 @@
-//! What the clients of the NATS door sent and got. A message of a stream is an entry of a [`Log`]: its number is its
+//! What the NATS clients sent and got. A message of a stream is an entry of a [`Log`]: its number is its
 //! payload and its `Nats-Msg-Id`, its key ends its subject, and its id holds its sequence.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,7 +135,7 @@ pub struct Nats {
     pub notices: Vec<Notice>,
     pub arrivals: Vec<Arrival>,
     pub channels: Channels,
-    /// The errors that the door has answered.
+    /// The errors that the NATS listener has returned.
     pub errors: BTreeSet<String>,
     /// Whether the run has this workload, and its cluster has reached the level for it.
     pub is_played: bool,

@@ -30,7 +30,7 @@ pub struct Quotas {
     pub since: BTreeMap<u32, Duration>,
     /// For each message, the time from its request to its confirm or arrival, in the order of their ends.
     pub transfers: BTreeMap<Meter, Vec<Range<Duration>>>,
-    /// The clients that did not finish, by their door, each with the confirmed messages that it has not read.
+    /// The clients that did not finish, by their protocol, each with the confirmed messages that it has not read.
     pub unfinished: BTreeMap<&'static str, BTreeSet<usize>>,
     pub disk: DiskQuota,
 }

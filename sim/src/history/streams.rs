@@ -105,7 +105,7 @@ pub struct Streams {
     /// The stream from which ACKED deletes.
     pub invoices: Log,
     pub owned: Vec<Owned>,
-    /// The errors that the Redis door has answered.
+    /// The errors that the Redis listener has returned.
     pub errors: BTreeSet<String>,
     /// When a group listed a consumer that only another group was asked to add.
     pub strays: Vec<Duration>,

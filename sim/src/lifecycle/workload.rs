@@ -1,4 +1,4 @@
-//! Writes to every kind of Raft group through the core's handles, and reads the writes back.
+//! Writes to every kind of Raft group through the node's handles, and reads the writes back.
 //!
 //! Each write contains a unique *token*, such as `write-00042`: as the name of a new topic, as the id of a group that
 //! commits an offset, or at the beginning of a message. A checker can therefore find a write in the bytes of a disk.

@@ -1,4 +1,4 @@
-//! The workload of the NATS door: publishers and pull workers on a stream that keeps everything and on a work queue,
+//! The NATS workload: publishers and pull workers on a stream that keeps everything and on a work queue,
 //! writers that compare and set the keys of a bucket, and a core publisher and subscriber on different nodes.
 //! `impatient` abandons its pulls, `reader` acknowledges nothing, and `limits` has the streams with limits.
 //! On a cluster that begins with an older release, the clients wait until the upgrade is finalized.

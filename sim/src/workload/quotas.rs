@@ -33,7 +33,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long after healing the last round may end. At the full rate, a round of both clients takes up to 11 s.
 const GOAL_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// A request connects if its door has no connection.
+/// A request connects if its protocol has no connection.
 enum Protocol {
     Redis { client: Box<Client>, is_named: bool, last: Id },
     Amqp { connection: Option<Box<Connection>>, is_consuming: bool },

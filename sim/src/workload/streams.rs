@@ -1,6 +1,6 @@
-//! The workload of streams, over the Redis door: two writers, a reader, a group with a delivery limit and dead letters,
-//! a group that is ordered by key, a group that nobody reads, and two that come and go. The seed picks the stream's
-//! limit. On a cluster that starts below storage level 4, the clients wait until the upgrade is finalized.
+//! The workload of streams, over the Redis protocol: two writers, a reader, a group with a delivery limit and dead
+//! letters, a group that is ordered by key, a group that nobody reads, and two that come and go. The seed picks the
+//! stream's limit. On a cluster that starts below storage level 4, the clients wait until the upgrade is finalized.
 //! `moves`, `trims` and `invoices` play on streams of their own beside it.
 
 pub mod channels;

@@ -109,7 +109,7 @@ impl Tenant {
         self.asked.as_millis().to_string()
     }
 
-    /// A node asks for the right first, so any other error, such as that of a follower, has admitted the request.
+    /// A node checks the permission first, so any other error, such as that of a follower, has admitted the request.
     async fn use_topic(&mut self) -> anyhow::Result<()> {
         let mut client = Client::logged_in(Password::TENANT);
         loop {

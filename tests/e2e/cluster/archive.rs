@@ -1,4 +1,4 @@
-//! The archive under load at all four doors, while its node and its store die and replicas move. Each point is
+//! The archive under load from all four protocols, while its node and its store die and replicas move. Each point is
 //! restored and read by real clients, once nothing is left of the cluster but the store and the key.
 
 mod bucket;

@@ -1,5 +1,5 @@
 //! Damaged files: a node is killed, one of its files gets a flipped byte or loses its second half, and the node
-//! restarts. It must report the damage, and either reject to start or quarantine the damaged replicas and rebuild them
+//! restarts. It must report the damage, and either refuse to start or quarantine the damaged replicas and rebuild them
 //! from their peers. The other two nodes keep serving everything. Then the test undoes the damage.
 
 use std::fs::{self, OpenOptions};
@@ -263,7 +263,7 @@ fn hurt(path: &Path, damage: Damage) {
     file.write_all_at(&[byte[0] ^ 0x10], middle).expect("a byte flips");
 }
 
-/// Restores the whole directory if the node rejected to start, since nothing ran on it. Otherwise restores only the
+/// Restores the whole directory if the node refused to start, since nothing ran on it. Otherwise restores only the
 /// damaged file, if it still exists: an older copy of the rest would make the node forget its votes. Returns whether
 /// the directory was replaced.
 fn restore(directory: &Path, aside: &Path, path: &Path, outcome: Outcome) -> bool {

@@ -1,5 +1,5 @@
-//! What every verb of the four doors, and every verb of an operator, does to every kind of log. `table.txt` says it,
-//! real clients check it, and docs/reference/kinds.md is made from it.
+//! What every verb of the four protocols, and every verb of an operator, does to every kind of log. `table.txt` says
+//! it, real clients check it, and docs/reference/kinds.md is made from it.
 
 use std::process::Command;
 

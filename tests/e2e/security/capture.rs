@@ -12,7 +12,7 @@ use crate::curl::{Call, Who};
 use crate::site::{SECRET, Site};
 use crate::{nats, until};
 
-/// What the messages through each door consist of.
+/// The content of the messages that are sent through each protocol.
 const WORDS: [&str; 4] = ["sent-by-kafka", "sent-by-amqp", "sent-by-http", "sent-by-nats"];
 const RECORDS: usize = 500;
 
@@ -59,7 +59,7 @@ fn a_capture_holds_the_messages_of_a_plain_cluster_and_none_once_it_is_encrypted
     }
 }
 
-/// Writes and reads through every door, and returns the traffic meanwhile.
+/// Writes and reads through every protocol, and returns the traffic meanwhile.
 fn capture_load(site: &Site, protocols: &Protocols, topic: &str, ca: Option<&Path>) -> [(&'static str, Vec<u8>); 2] {
     protocols.proxy.record();
     site.servers.proxy.record();

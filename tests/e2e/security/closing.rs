@@ -105,7 +105,7 @@ fn a_secure_cluster_is_closed_from_its_first_answer_and_after_a_restart() {
     assert_has(&site.get(&Who::default(), "/jsz?consumers=true").expect(200).body, "account_details");
 }
 
-/// Tries every door without a login, from the node's first answer until it is ready.
+/// Tries every listener without a login, from the node's first answer until it is ready.
 fn start_among_strangers(site: &mut Site) {
     site.servers.start(1);
     let node = site.node();

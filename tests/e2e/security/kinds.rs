@@ -1,4 +1,4 @@
-//! The permissions that each kind of log needs at each door, and the answers of `acl check`, against `kinds.txt`.
+//! The permissions that each kind of log needs in each protocol, and the answers of `acl check`, against `kinds.txt`.
 
 use harness::Servers;
 

@@ -1,4 +1,4 @@
-//! Who may do what in a closed cluster, at every door, against the table in `permissions.txt`.
+//! Who may do what in a closed cluster, in every protocol, against the table in `permissions.txt`.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ struct Case {
     notes: Vec<&'static str>,
 }
 
-/// What a door has answered. A failure for another reason is neither served nor rejected.
+/// The response of a listener. A failure for another reason is neither served nor rejected.
 pub struct Outcome {
     pub is_served: bool,
     pub is_refused: bool,
@@ -53,7 +53,7 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-/// Sends a line in the words of `permissions.txt`, for a door other than the console.
+/// Sends a line in the words of `permissions.txt`, for a listener other than the console.
 pub fn send_as(site: &Site, user: &str, line: &'static str) -> Outcome {
     Case::new("", line).send(site, user).remove(0)
 }

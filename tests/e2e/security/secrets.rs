@@ -67,7 +67,7 @@ fn no_log_page_error_or_anonymous_backup_holds_a_password_a_token_or_a_key() {
     }
 }
 
-/// Fails at every door, with secrets in the right and in the wrong fields.
+/// Fails at every listener, with secrets in the right and in the wrong fields.
 fn errors(site: &Site, admin: &Who) -> String {
     let node = site.node();
     let mut errors = String::new();

@@ -138,7 +138,7 @@ fn a_user_deletes_its_ephemeral_consumers_and_keeps_no_name_from_a_durable_one()
         assert_eq!(rejection(client, "CONSUMER.DELETE.TASKS.crew", &json!({})), 403);
     }
 
-    // A maker that has the permission to a name keeps it, so the durable consumer is an update, and an impossible one.
+    // A maker that has the permission for a name keeps it, so the durable consumer is an update, and an impossible one.
     bob.ask("CONSUMER.CREATE.TASKS.kept", &ephemeral(json!({})));
     let durable = json!({"config": {"durable_name": "kept", "ack_policy": "explicit"}});
     assert_eq!(rejection(&mut bob, "CONSUMER.CREATE.TASKS.kept", &durable), 500);

@@ -1,4 +1,4 @@
-//! basic.publish: hands a message to the room of queues, and turns the outcome into a confirm or a return.
+//! basic.publish: hands a message to `Queues`, and turns the outcome into a confirm or a return.
 //! Invariant: an unroutable mandatory message is returned before it is confirmed.
 
 use futures::future::FutureExt;

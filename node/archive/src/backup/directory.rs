@@ -114,7 +114,7 @@ pub struct BackupFile {
     /// Topic and partition, for people.
     pub name: String,
     pub bytes: u64,
-    /// Empty if `archive fetch --topic` has passed over the file. So every release rejects to restore without it.
+    /// Empty if `archive fetch --topic` has passed over the file. So every release refuses to restore without it.
     pub sha256: String,
 }
 

@@ -1,4 +1,4 @@
-//! The nodes as the archiver reaches them, by questions between peers, and a node's answers to those.
+//! The requests by which the archiver reaches the nodes, and the code that serves those requests on each node.
 //! Invariants: a failed pause is not repeated, and a log is kept only until it is copied or a disk runs low.
 
 use std::collections::BTreeSet;

@@ -1,5 +1,6 @@
-//! Requests to the rooms of any node, this one included. `peer::requests` lists them; `services` answers them.
-//! The one place that checks a question's peer format, its time limit and the kind of its answer. Never retries.
+//! Sends requests to any node, including this one. `rpc::requests` lists the requests, and `node_server` dispatches
+//! them on the receiver. Only this module checks a request's peer format, its timeout and the kind of its response. It
+//! never retries.
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
@@ -23,7 +24,7 @@ pub enum PeerCallError {
     /// Nothing was sent.
     #[error("node {0} cannot be reached")]
     Unreachable(NodeId),
-    /// Nothing was sent, because the node would end the connection on a question that it does not know.
+    /// Nothing was sent, because the node would end the connection on a request that it does not know.
     #[error("node {0} runs an older version that does not support this request; upgrade the node")]
     OlderBuild(NodeId),
     /// A request that only reads ran out of time or lost its connection.
@@ -35,7 +36,7 @@ pub enum PeerCallError {
     /// The node answered with an error, such as [`RemoteError::NotLeader`].
     #[error(transparent)]
     Refused(#[from] RemoteError),
-    /// The answer cannot be decoded, or belongs to another question.
+    /// The response cannot be decoded, or belongs to another request.
     #[error("node {0} sent an unexpected response")]
     Unexpected(NodeId),
 }

@@ -1,4 +1,4 @@
-//! Why a room rejects a request. A caller can act on each variant; protocols map the variants to their own codes.
+//! Why a service rejects a request. A caller can act on each variant; protocols map the variants to their own codes.
 use model::NodeId;
 use model::machine::AppendError;
 

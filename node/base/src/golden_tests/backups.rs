@@ -1,4 +1,4 @@
-//! The steps of a backup between peers, and their answers.
+//! The steps of a backup between peers, and their responses.
 use model::named::Named;
 use model::{GroupId, NodeId, ReplicaId};
 use raft::backup::{LogEnd, Progress};

@@ -1,4 +1,4 @@
-//! The answers to controller commands that a node forwards. The commands are those that are stored (`raft/golden`).
+//! The responses to controller commands that a node forwards. The commands are those that are stored (`raft/golden`).
 use model::TopicId;
 use model::controller::topology::EntityKind;
 use model::controller::{Code, CreatedTopic, DeletedTopic, Error, Outcome, ProducerIdBlock, Reply, TopologyError};

@@ -1,4 +1,4 @@
-//! Questions about rafts, groups, queues and connections, and their answers.
+//! Requests about rafts, groups, queues and connections, and their responses.
 use std::collections::BTreeMap;
 
 use model::controller::security::{Operation, Resource};

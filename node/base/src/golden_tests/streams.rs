@@ -1,4 +1,4 @@
-//! What gateways ask of leaders for readers and named cursors, and the answers.
+//! The requests that gateways send to leaders for readers and named cursors, and the responses.
 use model::cursor::ackset::Ranges;
 use model::named::{Named, Report};
 use model::stream::{

@@ -1,4 +1,4 @@
-//! Questions about transactions, and their answers.
+//! Requests about transactions, and their responses.
 use std::fmt::Debug;
 
 use model::assign::TopicPartition;
@@ -19,7 +19,7 @@ use crate::rpc::transactions::{
 
 const KEY: TransactionKey = TransactionKey { shard: 3, producer_id: 7, number: 300 };
 
-/// An answer is a `Report`, which has the same bytes.
+/// A response is a `Report`, which has the same bytes.
 pub(super) fn pin<T: Clone + Debug + PartialEq + Serialize + DeserializeOwned>(
     golden: &mut Golden,
     name: &str,

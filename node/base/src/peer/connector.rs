@@ -28,7 +28,7 @@ impl Connector {
     /// Connects to `address` and returns the other node's hello. With `expected`, any other node is rejected.
     ///
     /// # Errors
-    /// The connection fails, or either side rejects (`PermissionDenied`).
+    /// The connection fails, or either side rejects the other (`PermissionDenied`).
     pub async fn connect(&self, address: &str, lane: Lane, expected: Option<NodeId>) -> io::Result<(Stream, Hello)> {
         let mut stream = self.dial(address).await?;
         let hello = hello::call(&mut stream, &self.directory, lane, expected).await?;

@@ -67,7 +67,7 @@ pub struct Directory {
     formats: Formats,
     /// This node's disk. Without one, the node reports sync position 0.
     disk: Option<Arc<dyn storage::Engine>>,
-    /// The recent starts on this node's directory, oldest first.
+    /// The recent starts on this node's data directory, oldest first.
     starts: Vec<Start>,
     /// Notified when another node is seen in a new run.
     new_run: Notify,
@@ -78,7 +78,7 @@ pub struct Directory {
     /// The process runs on a marked data directory, and answers only inquiries.
     is_rechecking: bool,
     known: RwLock<Known>,
-    /// Why this node's directory must not be used, once a peer has said so.
+    /// Why this node's data directory must not be used, once a peer has said so.
     condemned: watch::Sender<Option<String>>,
     /// The current level of `storage.version`. Nodes whose build does not support it are rejected.
     storage: watch::Sender<i16>,
@@ -121,7 +121,7 @@ impl Directory {
         Self { disk: Some(disk), ..self }
     }
 
-    /// Tells other nodes the recent `starts` on this node's directory.
+    /// Tells other nodes the recent `starts` on this node's data directory.
     #[must_use]
     pub fn with_starts(self, starts: Vec<Start>) -> Self {
         Self { starts, ..self }
@@ -357,7 +357,7 @@ impl Directory {
         self.condemned.send_replace(Some(reason));
     }
 
-    /// Waits until a peer rejects this node's directory permanently, and returns the reason.
+    /// Waits until a peer rejects this node's data directory permanently, and returns the reason.
     pub async fn condemned(&self) -> String {
         let mut condemned = self.condemned.subscribe();
         let reason = condemned.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());

@@ -29,13 +29,13 @@ const JOINED_BYTES: RangeInclusive<usize> = 4 << 10..=PREALLOCATED_BYTES_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Wants an answer with the same id.
+    /// Expects a response with the same id.
     Request,
-    /// The answer.
+    /// The response.
     Answer,
     /// An error response; the head is the error's text.
     Failure,
-    /// Wants no answer.
+    /// Expects no response.
     Notice,
 }
 
@@ -67,7 +67,7 @@ pub enum Service {
 pub struct Frame {
     pub kind: Kind,
     pub service: Service,
-    /// Pairs requests with answers on one connection.
+    /// Pairs requests with responses on one connection.
     pub id: u64,
     /// The Raft group, 0 where there is none.
     pub group: u32,

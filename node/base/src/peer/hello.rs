@@ -40,7 +40,7 @@ pub use super::opening::{Hello, Lane};
 
 /// Opens every hello.
 const MAGIC: &[u8; 4] = b"FLTP";
-/// Bytes of a hello or its answer, at most.
+/// Bytes of a hello or its response, at most.
 const HELLO_BYTES_MAX: usize = 4096;
 /// The limit of the messages of peer format 20, which follow the proofs. It holds the addresses of 700 members.
 const PROVEN_BYTES_MAX: usize = u16::MAX as usize;
@@ -121,7 +121,7 @@ pub fn nobody(_address: String) -> BoxFuture<'static, io::Result<Testimony>> {
 /// The caller's side of the handshake. With `expected`, any other node is rejected.
 ///
 /// # Errors
-/// The connection fails, or either side rejects.
+/// The connection fails, or either side rejects the other.
 pub async fn call(io: &mut Stream, directory: &Directory, lane: Lane, expected: Option<NodeId>) -> io::Result<Hello> {
     let Testimony { hello, starts, .. } = in_time(introduce(io, directory, lane, expected)).await?;
     let hello = Hello { lane, ..hello };

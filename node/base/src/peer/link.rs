@@ -1,5 +1,5 @@
 //! One outgoing connection to one node, of one lane: dialled for ever with backoff, requests multiplexed by id.
-//! Owns the queue of frames (bounded in bytes by `QUEUE_BYTES_MAX`) and the requests that wait for an answer.
+//! Owns the queue of frames (bounded in bytes by `QUEUE_BYTES_MAX`) and the requests that wait for a response.
 //! A lane with a bulk connection opens it after the main connection, and closes both if either fails.
 //! Invariant: the main connection carries the frames, or their placeholders, in the order of the calls. A link never
 //! retries a request, because only the caller knows whether that is safe.
@@ -40,10 +40,10 @@ const WRITE_BYTES: usize = 1 << 20;
 const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(500));
 /// How often the handshake of a bulk connection may time out before the main connection is closed too.
 const BULK_ATTEMPTS_MAX: u32 = 4;
-/// The id of frames that want no answer; requests count from 1.
+/// The id of frames that need no response; requests count from 1.
 const NOTICE: u64 = 0;
 
-/// How a request ended without an answer.
+/// How a request ended without a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The request was not sent.
@@ -64,7 +64,7 @@ struct State {
     to: NodeId,
     lane: Lane,
     up: AtomicBool,
-    /// When the other node last rejected a TCP connection.
+    /// When the other node last refused a TCP connection.
     refused: Mutex<Option<Instant>>,
     /// Counts the connections made. After a change the other node may have lost all state.
     generation: AtomicU64,
@@ -160,12 +160,12 @@ impl Link {
         self.state.partial_responses.load(Ordering::Relaxed) > 0
     }
 
-    /// When the other node last rejected a TCP connection.
+    /// When the other node last refused a TCP connection.
     pub fn refused_at(&self) -> Option<Instant> {
         *self.state.refused.lock()
     }
 
-    /// Queues a frame that wants no answer; dropped when there is no connection, or too much waits for it.
+    /// Queues a frame that needs no response; dropped when there is no connection, or too much waits for it.
     pub fn notify(&self, frame: Frame) {
         if self.is_up() && self.state.queued_bytes.load(Ordering::Relaxed) <= QUEUE_BYTES_FOR_NOTICES {
             self.push(NOTICE, frame, false);

@@ -54,7 +54,7 @@ pub trait Services: Send + Sync + 'static {
     }
     /// An encoded controller command for the leader, and its encoded outcome.
     fn control(&self, from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>>;
-    /// A question of a member, and its answer.
+    /// Serves a member's request, and returns the response.
     fn serve_request(
         &self,
         from: NodeId,
@@ -213,7 +213,7 @@ impl Server {
         budget.clone().acquire_many_owned(permits).await.ok()
     }
 
-    /// Starts the work of one frame; `None` if it wants no answer.
+    /// Starts the work of one frame; `None` if it needs no response.
     fn begin(&self, hello: &Hello, frame: Frame, permit: Option<OwnedSemaphorePermit>) -> io::Result<Option<Job>> {
         let unexpected = || io::Error::new(io::ErrorKind::InvalidData, "unexpected frame type on this connection");
         let member = hello.lane != Lane::Bootstrap;

@@ -93,7 +93,7 @@ pub enum BootstrapRequest {
     Join(Joining),
 }
 
-/// The answer to a [`BootstrapRequest`].
+/// The response to a [`BootstrapRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BootstrapResponse {
     Seen(Seen),

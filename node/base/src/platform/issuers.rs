@@ -1,4 +1,4 @@
-//! What logins by token need from outside the core: an HTTP client for an issuer's keys, and signature checks.
+//! The platform traits that logins by token need: an HTTP client for an issuer's keys, and signature checks.
 //! Invariant: a build without the feature `tls` has no cryptography, and accepts no signature.
 
 use std::io;

@@ -1,4 +1,5 @@
-//! TLS, and the only owner of rustls and rcgen. A build without the feature `tls` rejects in words to encrypt.
+//! TLS, and the only owner of rustls and rcgen. A build without the feature `tls` returns an error when asked to
+//! encrypt.
 //! Invariant: every configuration names ring as its provider, since the program around a node may link another.
 
 #[cfg(not(feature = "tls"))]

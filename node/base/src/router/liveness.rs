@@ -22,7 +22,7 @@ const RELEASED_TIME: Duration = Duration::from_secs(2);
 /// Awaited                -> Missing   this node has run for `GONE`
 /// Alive                  -> Paused    silent for `dead_after`
 /// Paused                 -> Missing   silent for `GONE`
-/// Alive, Paused, Missing -> Ended     heard once, silent for half of `dead_after`, and it rejected a connection
+/// Alive, Paused, Missing -> Ended     heard once, silent for half of `dead_after`, and it refused a connection
 /// ```
 ///
 /// While either node keeps standing still, its slack is added to these times, except on the way to `Ended`.
@@ -140,7 +140,7 @@ impl Router {
         restarted
     }
 
-    /// Records that `node` rejected a TCP connection at `at`. If no heartbeat has arrived since and one is overdue, its
+    /// Records that `node` refused a TCP connection at `at`. If no heartbeat has arrived since and one is overdue, its
     /// process has ended, and it counts as dead at once.
     pub fn refused(&self, node: NodeId, at: Instant) {
         if let Some(peer) = self.peers.write().get_mut(&node) {

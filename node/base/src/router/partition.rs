@@ -127,7 +127,7 @@ impl LocalPartition {
     pub fn update_in_sync(&self, max: Duration) {
         let is_far_behind = |replica| self.raft.is_caught_up(replica) == Ok(false);
         let mut lag = self.lag.lock();
-        // Sleeping followers have confirmed that they hold the whole log, and send no answers while they sleep.
+        // Sleeping followers have confirmed that they hold the whole log, and send no responses while they sleep.
         lag.1 = match self.role().is_leader && !self.raft.is_asleep() {
             true => lag.0.update(&self.raft.metrics(), Instant::now(), max, is_far_behind),
             false => {

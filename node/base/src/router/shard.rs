@@ -38,10 +38,10 @@ pub enum CoordinatorError {
     /// The cluster's storage level does not allow the request.
     #[error(transparent)]
     Level(LevelTooLow),
-    /// The group rejects.
+    /// The group rejects the request.
     #[error(transparent)]
     Refused(#[from] Code),
-    /// The coordinator of a transactional id rejects.
+    /// The coordinator of a transactional id rejects the request.
     #[error(transparent)]
     Transaction(#[from] TransactionCode),
 }

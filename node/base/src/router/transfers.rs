@@ -1,5 +1,5 @@
 //! Tells the leader of a queue that its replica is about to transfer the leadership, so that it can first record which
-//! messages it has delivered (`delivery/queue/leader/transfer.rs`).
+//! messages it has delivered (`node/delivery/src/queue/leader/transfer.rs`).
 //!
 //! Invariant: a transfer never depends on that preparation, and waits only `PREPARE_TIMEOUT` for it.
 use std::time::Duration;

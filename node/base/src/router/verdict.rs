@@ -1,5 +1,5 @@
-//! The verdict on each node: whether it can commit, sync and be reached. `cluster::judge` decides this node's verdict,
-//! and the other nodes report theirs in heartbeats and probe responses (ADR 039).
+//! The verdict on each node: whether it can commit, sync and be reached. `node_cluster::verdict` decides this node's
+//! verdict, and the other nodes report theirs in heartbeats and probe responses (ADR 039).
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;

@@ -10,10 +10,10 @@ use raft::backup::{LogEnd, Progress};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
 
-/// So many ids fit into a question.
+/// The maximum number of ids in one request.
 pub const GROUPS_PER_REQUEST: usize = 4_096;
 
-/// The methods of the same names in the room `backup` say what each step does.
+/// The methods of the same names in `node_archive::backup` describe what each step does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupStep {
     Pause { limit_ms: u64 },

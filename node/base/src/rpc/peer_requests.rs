@@ -133,7 +133,7 @@ pub enum PeerRequest {
     Recovery(Named<RecoveryCall>),
 }
 
-/// The answer to the [`PeerRequest`] of the same name.
+/// The response to the [`PeerRequest`] of the same name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum PeerResponse {
     /// Another replica leads.
@@ -371,7 +371,7 @@ pub struct Member {
 }
 
 impl PeerRequest {
-    /// The first peer format that has this question. An older node would end the connection on it.
+    /// The first peer format that has this request. An older node would end the connection on it.
     pub fn since(&self) -> u16 {
         match self {
             Self::HandOver { .. }
@@ -424,7 +424,7 @@ impl PeerRequest {
         }
     }
 
-    /// Such an answer travels with the snapshots, so that no heartbeat or vote waits behind it.
+    /// Such a response travels with the snapshots, so that no heartbeat or vote waits behind it.
     pub fn has_large_answer(&self) -> bool {
         match self {
             Self::Backup(_, Named(step)) => matches!(step, BackupStep::Read { .. }),

@@ -7,7 +7,7 @@ use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// This many replicas fit into a question.
+/// This many replicas fit into a request.
 pub const REPLICAS_PER_REQUEST: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub enum RecoveryCall {
     /// The metadata at the end of the receiver's controller log; answered by `PeerResponse::Frames`.
     Metadata,
     /// The recovered metadata of a run that the receiver coordinates; answered by `PeerResponse::Installation`. The
-    /// survivors fetch the metadata, because it does not fit into a question.
+    /// survivors fetch the metadata, because it does not fit into a request.
     Installation { token: u64 },
     /// The recovered end offsets of the forced partitions that the receiver leads.
     Ends,
@@ -42,7 +42,7 @@ pub enum RecoveryStep {
     Finish,
 }
 
-/// The answer to the [`RecoveryCall`] of the same name.
+/// The response to the [`RecoveryCall`] of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecoveryResponse {
     Survey(NodeSurvey),

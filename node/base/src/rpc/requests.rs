@@ -40,7 +40,7 @@ pub trait Request: Debug + Send {
 
     fn request(self) -> PeerRequest;
 
-    /// `None` for the answer to another question.
+    /// `None` for the response to another request.
     fn response(answer: PeerResponse) -> Option<Self::Response>;
 }
 

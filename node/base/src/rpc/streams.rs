@@ -24,7 +24,7 @@ use model::stream::{
 use serde::{Deserialize, Serialize};
 use wire::kafka::batch::Record;
 
-/// A request to a log's leader. `delivery/dispatch/stream_calls.rs` routes each variant.
+/// A request to a log's leader. `node/delivery/src/dispatch/stream_calls.rs` routes each variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
     Describe,

@@ -7,7 +7,7 @@ use model::transaction::{Begin, ProducerEpoch};
 use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Partitions, markers or keys in one question. So many fit its 64 KiB beside the longest id.
+/// The maximum number of partitions, markers or keys in one request. They fit into its 64 KiB beside the longest id.
 pub const ITEMS_PER_REQUEST: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub enum TransactionQuery {
     Announce(Consent),
 }
 
-/// The answer to the [`TransactionQuery`] of the same name.
+/// The response to the [`TransactionQuery`] of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionResponse {
     /// The number of the open transaction.
@@ -70,7 +70,7 @@ pub struct AddressedMarker {
 pub struct ShardTransactions {
     /// In the order of the ids, with a predecessor before its id's latest transaction.
     pub rows: Vec<(TransactionKey, TransactionReport)>,
-    /// Whether further rows did not fit the answer.
+    /// Whether further rows did not fit the response.
     pub is_cut: bool,
 }
 

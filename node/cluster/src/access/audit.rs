@@ -14,7 +14,7 @@ pub(super) struct Audit {
 }
 
 impl Access {
-    /// Records that `caller` is turned away, and returns `rejection`.
+    /// Records that `caller` is rejected, and returns `rejection`.
     pub fn reject(&self, caller: &Caller, rejection: AccessError) -> AccessError {
         self.note_rejection(caller, rejection, "");
         rejection

@@ -1,5 +1,5 @@
-//! The one question of every door: may this caller do that?
-//! Invariant: no answer is older than the image of this node.
+//! Decides whether a caller may perform an operation. Every protocol uses this check.
+//! Invariant: no decision is older than the image of this node.
 use std::fmt;
 
 use model::controller::security::{Asker, Authorization, Kind, Operation, Permission, Resource, Security};
@@ -42,10 +42,11 @@ impl std::error::Error for Forbidden {}
 
 impl Access {
     /// Asks whether `caller` may do `A` to `guarded`. Unless the cluster is open, a permission that the caller lacks is
-    /// listed; in a closed cluster it is rejected and logged too, unless the right is strict and the cluster is not.
+    /// listed; in a closed cluster it is rejected and logged too, unless the permission is strict and the cluster is
+    /// not.
     ///
     /// # Errors
-    /// The first right that the caller lacks.
+    /// The first permission that the caller lacks.
     pub fn authorize<A: Action, T: Guarded>(
         &self,
         caller: &Caller,
@@ -82,7 +83,7 @@ impl Access {
         Ok(())
     }
 
-    /// What speaks against the right, if anything does.
+    /// The decision that denies the permission, if there is one.
     fn objection(&self, caller: &Caller, security: &Security, permission: &Permission<'_>) -> Option<AccessDecision> {
         let mut decisions = caller.decisions.lock();
         decisions.follow(security.changes);

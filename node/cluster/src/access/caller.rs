@@ -78,7 +78,7 @@ impl fmt::Display for Principal {
     }
 }
 
-/// A client at a door.
+/// A client of one of the node's listeners.
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub principal: Principal,
@@ -158,7 +158,7 @@ impl Access {
         Ok((stream, Caller { is_encrypted: true, certified, ..plain }))
     }
 
-    /// A door's `limit` for [`Self::open`], raised so that it cuts no handshake short.
+    /// A protocol's `limit` for [`Self::open`], raised so that it cuts no handshake short.
     pub fn open_timeout(&self, limit: Duration) -> Duration {
         limit.max(self.settings().handshake_timeout)
     }

@@ -1,5 +1,5 @@
-//! What `flotilla acl check` asks about, as the request that a client would make at its door.
-//! Never has a rule of its own: every permission comes from the functions that the doors use.
+//! What `flotilla acl check` asks about, as the request that a client would send in its protocol.
+//! Never has a rule of its own: every permission comes from the functions that the protocols use.
 use model::controller::Image;
 use model::controller::security::{DEFAULT_EXCHANGE, Kind, Operation, Permission, Resource};
 use model::controller::topology::{DEFAULT_VHOST, Exchange, Queue, topic_name};
@@ -22,7 +22,7 @@ impl CheckedResource<'_> {
         image.topology.vhost(self.vhost())?.queue(&self.0.name).map(AsRef::as_ref)
     }
 
-    /// The logs that get a message without headers, if the question is about a publish.
+    /// The logs that get a message without headers, if the check is about a publish.
     fn receivers<'a>(&self, operation: Operation, image: &'a Image) -> Vec<&'a Queue> {
         let (Kind::Exchange, Operation::Write, Some(key), Some(vhost)) =
             (self.0.kind, operation, self.0.key.as_deref(), image.topology.vhost(self.vhost()))

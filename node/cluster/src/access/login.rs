@@ -16,7 +16,7 @@ use super::{Access, AccessError, Caller, Principal};
 
 const REFUSED_AFTER: Duration = Duration::from_millis(500);
 
-/// Whose passwords a door knows.
+/// The users whose passwords a listener accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PasswordSource {
     Users,
@@ -76,7 +76,7 @@ impl Access {
         })
     }
 
-    /// Whether `name` counts as no login, at a door whose clients send a name although the cluster asks for none.
+    /// Whether `name` counts as no login, for a protocol whose clients send a name although the cluster asks for none.
     pub async fn ignores_name(&self, name: &str) -> bool {
         let is_ignored = || !self.switches().requires_login() && self.principal(name).is_none();
         if is_ignored() && !self.image().security().users.is_empty() {

@@ -1,5 +1,5 @@
-//! The ACLs that a log needs, by its kind and by the door that it is reached through.
-//! Invariant: a stream of Redis or NATS needs the same ACLs through AMQP as at its own door.
+//! The ACLs that a log needs, by its kind and by the protocol that it is reached through.
+//! Invariant: a stream of Redis or NATS needs the same ACLs through AMQP as through its own protocol.
 use model::controller::Image;
 use model::controller::security::Operation::{self, Configure, Delete, Write};
 use model::controller::security::{Kind, Permission, Resource};
@@ -7,7 +7,7 @@ use model::controller::topology::{DEFAULT_VHOST, LogKind, Queue};
 use model::exchange::ExchangeKind;
 use model::planted::{self, Bug};
 
-/// What the doors of Redis and NATS ask for.
+/// The permissions that the Redis and NATS protocols require on a log.
 pub fn on_log<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
     match image.topic_by_id(queue.topic) {
         // The log holds every key, so no ACL on a name may open it.
@@ -56,8 +56,8 @@ pub fn on_stream<'a>(resource: Resource<'a>, log: &'a Queue) -> Resource<'a> {
     if is_stream { resource.in_vhost(&log.vhost) } else { Resource { vhost: None, ..resource } }
 }
 
-/// A topic's name does not tell its virtual host, so the image does. The door's word counts only for a stream that does
-/// not exist.
+/// A topic's name does not tell its virtual host, so the image does. The virtual host that the protocol names counts
+/// only for a stream that does not exist.
 pub fn placed<'a>(permission: Permission<'a>, image: &'a Image) -> Permission<'a> {
     if !matches!(permission.resource.kind, Kind::Topic | Kind::TopicOfQueue) {
         return permission;

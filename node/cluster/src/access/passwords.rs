@@ -29,7 +29,7 @@ pub fn generate() -> String {
 /// The keys of a password for every mechanism.
 ///
 /// # Errors
-/// Some door could not carry the password.
+/// At least one protocol cannot transmit the password.
 pub async fn keys_of(password: &str) -> Result<Password, Error> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains('\0') {
         return Err(unacceptable(format!(

@@ -1,4 +1,4 @@
-//! The permissions that each thing and each command needs, for every door.
+//! The permissions that each thing and each command needs, for every protocol.
 //! Invariant: a command that no client sends needs every permission on the cluster.
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The proof that a caller may do something. A room takes the thing that it acts on out of a [`Permit`], so a door can
-//! neither forget to ask nor ask about something else.
+//! The proof that a caller may do something. A service takes the resource that it acts on from a [`Permit`], so a
+//! protocol can neither skip the authorization nor authorize a different resource.
 use std::marker::PhantomData;
 use std::ops::Deref;
 
@@ -45,8 +45,8 @@ pub trait Guarded {
     /// The permissions that `operation` on this needs, all of them.
     fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>>;
 
-    /// The further permissions that it needs in a strict cluster. Any other serves a caller without them, and lists
-    /// them.
+    /// The additional permissions that `operation` needs in a strict cluster. A cluster that is not strict serves a
+    /// caller without them, and lists them as missing.
     fn strict_permissions<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Permission<'a>> {
         Vec::new()
     }
@@ -73,7 +73,8 @@ pub struct Permit<A, T> {
 }
 
 impl<A, T> Permit<A, T> {
-    /// For the node's own work, and for a room that has asked already. `tests/tidy` forbids it in doors.
+    /// For the node's own work, and for a service that has already authorized the caller. `tests/tidy` forbids this in
+    /// the protocol crates.
     pub fn node(guarded: T) -> Self {
         Self { guarded, action: PhantomData }
     }

@@ -102,7 +102,7 @@ impl Throttle {
         state.waited + state.waiting_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Whether any client has a quota. If none has, a door can skip its own preparations.
+    /// Whether any client has a quota. If none has, a protocol can skip its own preparations.
     pub fn has_quotas(&self) -> bool {
         self.0.meters.version() != 0
     }

@@ -117,7 +117,7 @@ fn allowing(
     }
 }
 
-/// The expression that lacks the right, with its present text.
+/// The expression that lacks the permission, with its present text.
 fn slot<'a>(
     user: &str,
     Permission { operation, resource }: &Permission<'_>,

@@ -139,7 +139,7 @@ fn by_acl<'a>(rules: &'a Rules, asker: Asker<'_>, permission: &Permission<'_>) -
     own.filter(|acl| !acl.is_deny).or_else(|| other().filter(|acl| !acl.is_deny)).or(own)
 }
 
-/// No role gives a permission to messages.
+/// No role gives access to messages.
 fn by_role(user: &User, operation: Operation, kind: Kind) -> Option<AccessDecision> {
     let needed = match (operation, kind) {
         (Describe | DescribeConfigs, _) => Role::Viewer,

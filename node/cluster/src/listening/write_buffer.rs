@@ -1,4 +1,5 @@
-//! The bytes on their way to one client: a door encodes straight into the buffer, and one loop writes it to the socket.
+//! The bytes on their way to one client: a protocol encodes straight into the buffer, and one loop writes it to the
+//! socket.
 //! Owns the account of what the client has not read. Invariant: `put` never waits, and the bytes of one `put` lie
 //! together. Knows no protocol.
 use std::ops::Deref;
@@ -25,7 +26,7 @@ const RESERVED_BYTES_MAX: usize = 8 << 20;
 /// A client with more unread bytes is behind. Its fair share is never smaller.
 const BEHIND_BYTES: usize = 256 << 10;
 const SHARE_BYTES_MAX: usize = 32 << 20;
-/// What a client must read within the door's timeout, and what it reserves at a time.
+/// What a client must read within the protocol's timeout, and what it reserves at a time.
 const STEP_BYTES: usize = 256 << 10;
 /// The allocation of a larger write is not used again.
 const KEPT_BYTES: usize = 16 << 10;
@@ -35,8 +36,8 @@ const UNPROBED_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The shared ends of large pushes, each with its place among a client's own bytes.
 type Inserts = Vec<(usize, Arc<SharedBytes>)>;
 
-/// By default the door bounds the buffer by waiting, in [`Self::below`] or [`Self::reserve`]. A door that cannot wait
-/// uses [`Self::closing`], and one that cannot wait with some of its bytes uses [`Self::push`].
+/// By default the protocol bounds the buffer by waiting, in [`Self::below`] or [`Self::reserve`]. A protocol that
+/// cannot wait uses [`Self::closing`], and one that cannot wait with some of its bytes uses [`Self::push`].
 #[derive(Default)]
 pub struct WriteBuffer<B = Vec<u8>> {
     closes_beyond: Option<Budget>,
@@ -273,7 +274,7 @@ impl<B: EncodeTarget> WriteBuffer<B> {
     }
 
     /// Writes until the buffer is closed and empty; after a failure too, it is closed and holds no memory.
-    /// `stalled` is the door's timeout: the client is cut off if it ends before the socket accepts `STEP_BYTES`.
+    /// `stalled` is the protocol's timeout: the client is cut off if it ends before the socket accepts `STEP_BYTES`.
     /// `idle` runs while there is nothing to write, and may put a heartbeat.
     pub async fn write_all<S: Future<Output = ()>, I: Future<Output = ()>>(
         &self,

@@ -1,5 +1,5 @@
-//! Questions about offsets: by position, by time, by leader epoch; and moving the log start.
-//! Answers about the end are linearizable: a quorum confirms the leader first.
+//! Looks up offsets by position, by time and by leader epoch, and moves the log start.
+//! Lookups of the end offset are linearizable: a quorum confirms the leader first.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ use super::types::Step;
 use super::{Isolation, Log, OffsetAt, OffsetSpec};
 use crate::access::{Delete, Permit};
 
-/// How long a question may wait for the quorum.
+/// How long a lookup may wait for the quorum.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// How long a question waits for the leader of an empty log to learn its end, and how often it looks.
+/// How long a lookup waits for the leader of an empty log to learn its end, and how often it looks.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 const NEW_LEADER_INTERVAL: Duration = Duration::from_millis(5);
 /// The aborted batches that a look for the next record passes. Each report of a lag or an age repeats that look.
@@ -200,7 +200,7 @@ impl Log {
         Ok(end.map_or((-1, -1), |(term, offset)| (node_base::epoch_of(term), offset)))
     }
 
-    /// Moves the log start up to `before` (-1: the high watermark); answers the new log start.
+    /// Moves the log start up to `before` (-1: the high watermark); returns the new log start.
     ///
     /// # Errors
     /// Not the leader, `before` above the high watermark, or the deadline.

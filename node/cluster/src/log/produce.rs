@@ -1,4 +1,4 @@
-//! Producing, for every door: which topics take records, and which partition a single record goes to.
+//! Producing, for every protocol: which topics take records, and which partition a single record goes to.
 //! Invariant: whatever a producer sends passes [`Log::admit`] on the partition's leader before it is appended.
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::rules::Rules;
 use super::{AppendRequest, Log};
 use crate::access::{Caller, Permit, Write};
 
-/// A single record travels to its leader in a question between nodes, which has at most 64 KiB.
+/// A single record travels to its leader in a request between nodes, which has at most 64 KiB.
 const RECORD_BYTES_MAX: usize = 60 << 10;
 
 /// A producer's batch for a partition that this node leads.

@@ -26,7 +26,7 @@ pub(super) const RECORDS_MAX: usize = 50;
 pub(super) const SCAN_BYTES: usize = 1 << 20;
 /// A search reports its progress after this time.
 const SEARCH_TIME: Duration = Duration::from_millis(150);
-/// Keeps a scan within the size of a question.
+/// Keeps a scan within the size of a request.
 const FILTER_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

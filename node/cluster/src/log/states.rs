@@ -16,7 +16,7 @@ use node_base::{Error, PeerCallError};
 use super::read::bounds;
 use super::{Isolation, Log};
 
-/// Logs in one request, far below what a question may hold.
+/// Logs in one request, far below what a request may hold.
 const LOGS_MAX: usize = 2_000;
 
 impl Log {

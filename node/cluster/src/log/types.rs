@@ -97,11 +97,11 @@ pub enum OffsetSpec {
     LatestTiered,
 }
 
-/// The answer to [`OffsetSpec`]; offset and timestamp are -1 where nothing matches.
+/// The result for an [`OffsetSpec`]; offset and timestamp are -1 where nothing matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetAt {
     pub offset: i64,
-    /// Its timestamp, where the question was about time.
+    /// Its timestamp, if the lookup was by time.
     pub timestamp: i64,
     /// The leader epoch of the record at the offset, -1 if unknown.
     pub leader_epoch: i32,

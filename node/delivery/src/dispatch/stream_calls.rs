@@ -158,7 +158,7 @@ async fn open_cursor(
     }
 
     let start = stream.start_at(from, rules.leases.is_some()).await?;
-    // An ephemeral consumer whose creator had no permission to the name must yield the name to a durable cursor.
+    // An ephemeral consumer whose creator had no permission for the name must yield the name to a durable cursor.
     let yielding = log.machine(|machine| {
         let (which, known) = machine.stream().cursor(&name)?;
         Ephemeral::of(known.rules())?.yields_name.then_some(which)

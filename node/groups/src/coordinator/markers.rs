@@ -1,6 +1,6 @@
 //! Sends the markers of decided transactions to the leaders of their participants, until each is applied.
 //! Nothing here is replicated: a new leader sends all markers of a transaction that is not complete.
-//! Bounded: a participant's marker is in one list or one question at a time.
+//! Bounded: a participant's marker is in one list or one request at a time.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const RESEND_DELAY: Duration = Duration::from_millis(50);
 
 /// A marker with its transactional id.
 pub(super) type Outgoing = (String, AddressedMarker);
-/// The markers of one question, each with whether it is applied.
+/// The markers of one request, each with whether it is applied.
 type Answers = Vec<(Outgoing, bool)>;
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// The next answer. Stays pending if no question is in flight. Cancel safe.
+    /// The next response. Stays pending if no request is in flight. Cancel safe.
     pub(super) async fn answered(&mut self) -> Answers {
         match self.in_flight.next().await {
             Some(answers) => answers,
@@ -48,7 +48,7 @@ impl Outbox {
 }
 
 impl Coordinator {
-    /// Sends one question to each node, unless the markers need more.
+    /// Sends one request to each node, unless the markers need more.
     pub(super) fn send_markers(&mut self, markers: Vec<Outgoing>, now: Instant) {
         let image = self.context.image.borrow().clone();
         let mut by_node = BTreeMap::<NodeId, Vec<Outgoing>>::new();
@@ -124,7 +124,7 @@ async fn send(context: Arc<Context>, node: NodeId, markers: Vec<Outgoing>) -> An
     let groups: BTreeSet<GroupId> =
         markers.iter().filter_map(|(_, marker)| group_of(&context.image.borrow(), marker.to)).collect();
 
-    // The partitions of a silent or stuck node have new leaders long before the question times out.
+    // The partitions of a silent or stuck node have new leaders long before the request times out.
     let mut replaced = FuturesUnordered::new();
     for group in groups {
         replaced.push(leader_replaced(&context.router, group, node));

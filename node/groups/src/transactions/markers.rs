@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::Groups;
 
-/// Shorter than the question's limit, so that the sender learns of the other markers.
+/// Shorter than the request's timeout, so that the sender learns of the other markers.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the first result waits for the others. Other transactions' markers travel with that of a stuck partition,
-/// and their producers cannot go on before the answer.
+/// and their producers cannot continue before the response arrives.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Groups {

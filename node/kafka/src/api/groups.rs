@@ -30,7 +30,7 @@ pub(super) fn code(denied: &CoordinatorError) -> ErrorCode {
     }
 }
 
-/// The code for a rejection to list what this node coordinates.
+/// The code for a rejected request to list what this node coordinates.
 pub(super) fn listing_code(denied: &CoordinatorError) -> ErrorCode {
     match denied {
         // This node has just lost the leadership of a shard. This code makes the client retry.

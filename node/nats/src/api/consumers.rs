@@ -84,7 +84,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     if known.config == config {
         return describe(client, &cursor, &view);
     }
-    // An update needs the permission to the group, whatever the consumer is or becomes.
+    // An update needs the permission for the group, whatever the consumer is or becomes.
     let cursor = client.session.authorize_consumer(Read, &cursor, None)?;
     if action == "create" {
         return Err(Failure::new(400, 10148, "consumer already exists"));
@@ -128,7 +128,7 @@ fn check_delivery(client: &Client, config: &Config, stream: &stream::Config) -> 
     Ok(())
 }
 
-/// Rejects to create a consumer. The policies of one that exists cannot change.
+/// Rejects the creation of a consumer. The policies of one that exists cannot change.
 fn check_new(action: &str, config: &Config, stream: &stream::Config) -> Result<()> {
     let is_work_queue = stream.retention == Retention::WorkQueue;
     config.check_effect()?;
@@ -141,8 +141,8 @@ fn check_new(action: &str, config: &Config, stream: &stream::Config) -> Result<(
     Ok(())
 }
 
-/// Rejects to take a push consumer from its subscribers. Members of a group that start side by side each propose a
-/// deliver subject, and learn by this error to use the first one's.
+/// Rejects an update that takes a push consumer from its subscribers. Members of a group that start side by side each
+/// propose a deliver subject, and learn by this error to use the first one's.
 async fn check_unbound(client: &Client, known: &Config, config: &Config) -> Result<()> {
     let subject = &known.push.deliver_subject;
     if *subject == config.push.deliver_subject || !client.session.is_heard(subject) {

@@ -1,5 +1,6 @@
 //! Opens a share group's cursor, and makes its rules of the group's configs.
-//! Invariant: a cursor is read before the coordinator is asked, so a late answer never replaces a newer group's cursor.
+//! Invariant: a cursor is read before the coordinator is asked, so a late response never replaces a newer group's
+//! cursor.
 use model::config::share::OffsetReset;
 use model::controller::Image;
 use model::coordinator::Code;

@@ -1,4 +1,4 @@
-//! An operator's reset of a group of any kind. The room `groups` plans it, and commits that of a consumer group.
+//! An operator's reset of a group of any kind. `node_groups` plans the reset, and commits it for a consumer group.
 use model::PartitionIndex;
 use model::controller::security::Resource;
 use node_base::PartitionRef;

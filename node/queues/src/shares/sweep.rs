@@ -1,6 +1,6 @@
 //! What no request does: leaders copy changed configs into idle cursors and close the cursors that their group disowns,
 //! and coordinators finish interrupted deletions. Starts no task and asks nobody while no share group exists.
-//! Invariant: a cursor is read before its coordinator is asked, and closed only on a confirmed answer.
+//! Invariant: a cursor is read before its coordinator is asked, and closed only on a confirmed response.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use super::{Shares, in_time};
 
 /// A change of configs does not wait for this.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
-/// A sweep begins with so many groups in each step, since their questions share a link with the nodes' heartbeats.
+/// A sweep begins with so many groups in each step, since their requests share a link with the nodes' heartbeats.
 const STEP_GROUPS: usize = 256;
 const STEP: Duration = Duration::from_millis(50);
 

@@ -1,4 +1,4 @@
-//! The permissions to a consumer: those of its cursor, but a reader, and the deletion of a user's own ephemeral
+//! The permissions for a consumer: those of its cursor, but a reader, and the deletion of a user's own ephemeral
 //! consumer, need no ACL for the name that a client has made up.
 //! Invariant: both still need the permission to read the stream, and an ACL that denies the group rejects both.
 use model::controller::security::{Authorization, Operation, Resource};
@@ -40,7 +40,7 @@ impl SubjectSession {
             return self.access().authorize(&self.caller, action, cursor.clone());
         }
 
-        // A cluster that watches lists the permission to the stream, and nothing of the name.
+        // A cluster that watches lists the permission for the stream, and nothing of the name.
         if A::OPERATION == Operation::Describe {
             self.access().authorize(&self.caller, Describe, &cursor.stream)?;
         } else {
@@ -89,7 +89,7 @@ impl SubjectSession {
         Ok((self.authorize_consumer(action, &cursor, ephemeral.as_ref())?, view?))
     }
 
-    /// Whether the caller may make this consumer only because a reader needs no permission to its name.
+    /// Whether the caller may make this consumer only because a reader needs no permission for its name.
     pub fn borrows_name(&self, cursor: &NamedCursor, ephemeral: &Ephemeral) -> bool {
         !self.is_open()
             && self.user().is_some()
@@ -104,7 +104,7 @@ impl SubjectSession {
             && matches!(self.on_group(Operation::Read, cursor), AccessDecision::Acl(acl) if !acl.is_deny)
     }
 
-    /// Pauses a consumer until a time in ms since 1970, or resumes it. Needs the permission to the group, as any
+    /// Pauses a consumer until a time in ms since 1970, or resumes it. Needs the permission for the group, as any
     /// update.
     pub async fn pause(&self, stream: &str, name: &str, until_ms: Option<i64>) -> Result<(), StreamFailure> {
         let cursor = self.stream_for(Read, stream).await?.cursor(name);

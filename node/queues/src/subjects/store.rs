@@ -117,7 +117,7 @@ impl SubjectSession {
     }
 
     /// Looks for the last message of the expected subject, and appends on condition that no further one has come. The
-    /// leader lets messages of other subjects pass (`delivery/queue/leader/append/expectations.rs`).
+    /// leader lets messages of other subjects pass (`node/delivery/src/queue/leader/append/expectations.rs`).
     async fn store_checked(
         &self,
         stream: &Permit<Write, StreamHandle>,

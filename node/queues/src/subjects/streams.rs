@@ -66,7 +66,7 @@ impl Subjects {
         }
     }
 
-    /// What the permissions to a stream's messages are asked for. This node's image may lack the stream.
+    /// What the permissions for a stream's messages are asked for. This node's image may lack the stream.
     pub(super) fn guard_of(&self, vhost: &str, name: &str) -> Box<dyn Guarded> {
         match self.find(vhost, name) {
             Some(stream) => Box::new(stream),

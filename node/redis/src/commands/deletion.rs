@@ -70,7 +70,7 @@ impl Permits {
     /// Takes the key and the group.
     pub fn of(client: &Client, words: &mut Words<'_>) -> Result<Self> {
         let key = words.name()?;
-        // A missing permission is rejected whether the key exists or not.
+        // A caller without the permission is rejected whether the key exists or not.
         client.find(Read, key)?;
         let stream = client.stream(Delete, key)?;
         let cursor = client.access().authorize(&client.caller(), Read, stream.cursor(words.name()?))?;

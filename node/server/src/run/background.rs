@@ -1,4 +1,4 @@
-//! The tasks that run from a node's start to its end, and the few loops that belong to no room.
+//! The tasks that run from a node's start to its end, and the few loops that belong to no service.
 //! Their order decides what a seed of the simulation does: add new tasks at the end.
 use std::sync::Arc;
 use std::time::Duration;

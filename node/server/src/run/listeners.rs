@@ -1,4 +1,4 @@
-//! Binds the listeners of a node, and hands those for clients to the doors that the node is started with.
+//! Binds the listeners of a node, and hands each client listener to its protocol.
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(super) struct ClientListeners {
     nats: Option<Box<dyn Listener>>,
 }
 
-/// All Kafka sockets as one listener, so that their clients share one door with its budget, sessions and metrics.
+/// Combines all Kafka sockets into one listener, so that their clients share one budget, sessions and metrics.
 struct KafkaSockets {
     /// The address of `listeners.kafka`.
     address: SocketAddr,

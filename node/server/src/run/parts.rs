@@ -1,4 +1,5 @@
-//! Builds the parts of a node from the disk upwards: the store, the links to its peers, the Raft groups and the rooms.
+//! Builds the parts of a node from the disk upwards: the store, the links to its peers, the Raft groups and the
+//! services.
 //! Starts no task but the store's.
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Limits and the rate of mutations through the entries of their rooms, on one real node in paused time.
+//! Limits and the rate of mutations through the services that enforce them, on one real node in paused time.
 use std::time::Duration;
 
 use futures::FutureExt;

@@ -1,4 +1,4 @@
-//! Members of a share group through the entries of their room, on one real node in paused time.
+//! Members of a share group through the methods of their service, on one real node in paused time.
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Share groups through the entries of their room, on one real node in paused time.
+//! Share groups through the methods of their service, on one real node in paused time.
 mod backoff_tests;
 mod deletion_tests;
 mod letter_tests;

@@ -1,4 +1,4 @@
-//! Transactions through the entries of their room, on one real node in paused time.
+//! Transactions through the methods of their service, on one real node in paused time.
 mod abandoned_tests;
 mod end_tests;
 mod limit_tests;

@@ -1,5 +1,5 @@
 //! A consumer as lists, findings, charts and metrics see it: one row for a Kafka group or a share group on a topic,
-//! for the workers of a queue, or for another named cursor. Plain data, made here from what each room reports.
+//! for the workers of a queue, or for another named cursor. Plain data, made here from what each service reports.
 //! Unknown is never zero.
 
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The health findings about damaged and quarantined replicas. The advice depends on how `cluster::repair` can repair
+//! The health findings about damaged and quarantined replicas. The advice depends on how `node_cluster` can repair
 //! each of them.
 
 use model::controller::Image;

@@ -1,4 +1,4 @@
-//! Answers the questions of a recovery on a surviving node, and carries out its steps.
+//! Serves the requests of a recovery on a surviving node, and carries out its steps.
 //! Invariant: steps run one at a time, and only with the token of this node's newest freeze.
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

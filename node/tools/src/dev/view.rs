@@ -287,7 +287,7 @@ fn suggestions(member: &Member, credentials: Option<&CredentialFiles>) -> String
     text
 }
 
-/// Total size of the files in a directory and in its direct subfolders.
+/// Total size of the files in a directory and in its direct subdirectories.
 fn directory_bytes(directory: &Path) -> u64 {
     let size = |entry: std::fs::DirEntry| {
         entry.metadata().map_or(0, |meta| if meta.is_dir() { directory_bytes(&entry.path()) } else { meta.len() })

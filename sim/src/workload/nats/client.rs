@@ -1,5 +1,5 @@
-//! A small client of the NATS door, at any node. Invariant: after a failed exchange the client has a new connection and
-//! a new inbox, so a message of a stream belongs to the pull that is under way.
+//! A small NATS client, which connects to any node. Invariant: after a failed exchange the client has a new connection
+//! and a new inbox, so a message of a stream belongs to the pull that is under way.
 
 use std::time::Duration;
 

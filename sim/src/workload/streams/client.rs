@@ -1,4 +1,4 @@
-//! A small client of the Redis door, which speaks RESP2 to any node. Invariant: after a failed request the client has a
+//! A small Redis client, which speaks RESP2 to any node. Invariant: after a failed request the client has a
 //! new connection and a new name, so the server has answered every request made under the present name.
 
 use std::time::Duration;

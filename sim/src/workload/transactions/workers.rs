@@ -1,5 +1,5 @@
-//! The readers of transactions at other doors, until they are dropped: the consumer of an AMQP queue, and that of a
-//! Redis group. Each acknowledges a record only after it has noted it.
+//! The readers of transactions over other protocols, until they are dropped: the consumer of an AMQP queue, and that of
+//! a Redis group. Each acknowledges a record only after it has noted it.
 
 use std::time::Duration;
 

@@ -23,7 +23,7 @@ impl ShareStarts {
         self.0.entry(group).or_default().insert(partition, offset);
     }
 
-    /// The topic is whole by now, so a group that rejects is only a warning.
+    /// The topic is whole by now, so a rejection by a group is only a warning.
     pub async fn set(&self, client: &Client, topic: &str) {
         for (group, starts) in &self.0 {
             if let Err(error) = client.group_admin().set_share_starts(group, topic, starts).await {

@@ -42,7 +42,7 @@ async fn many_connections_share_the_rate_in_turns_beside_idle_ones() {
         let (throttle, mut turns) = (connect(&meters, "ann", ""), 0);
         let work = async {
             loop {
-                // Doors cancel their waits, and a reader learns the size of what it takes a little later.
+                // Protocols cancel their waits, and a reader learns the size of what it takes a little later.
                 while timeout(SECOND / 3, throttle.wait(Produce)).await.is_err() {}
                 sleep(Duration::from_millis(if is_idle { 500 } else { 2 })).await;
                 if !is_idle {
