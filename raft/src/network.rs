@@ -1,5 +1,5 @@
 //! openraft's network over our `Transport`: pipelined appends on one lane, heartbeats and votes on the other.
-//! Invariants: appends are handed to the transport in the order openraft makes them; after the first answer that is
+//! Invariants: appends are handed to the transport in the order openraft makes them; after the first response that is
 //! not a success the pipeline ends; every request has a deadline. Must never retry an append by itself.
 
 use std::future::Future;
@@ -94,7 +94,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    /// Hands the request to the transport during the call. The future waits for the answer, which may be a rejection.
+    /// Hands the request to the transport during the call. The future waits for the response, which may be a rejection.
     fn send(
         &self,
         lane: Lane,
@@ -409,7 +409,7 @@ mod tests {
     }
 
     impl Slow {
-        /// The groups whose requests wait for an answer.
+        /// The groups whose requests wait for a response.
         fn in_flight(&self) -> Vec<u32> {
             self.0.lock().unwrap().iter().map(|(group, _)| group.0).collect()
         }

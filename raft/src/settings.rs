@@ -34,7 +34,7 @@ pub(crate) const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 /// The deadline grows by one second for this many bytes, to allow for a slow link. The connection itself detects a dead
 /// link.
 pub(crate) const SNAPSHOT_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
-/// A leader reports lost contact after this long without an answer from a quorum: two election timeouts.
+/// A leader reports lost contact after this long without a response from a quorum: two election timeouts.
 pub(crate) const QUORUM_CONTACT: Duration = Duration::from_millis(1_200);
 /// A replica is caught up when it lacks at most this many bytes of the log.
 pub(crate) const CAUGHT_UP_BYTES: u64 = 1 << 20;

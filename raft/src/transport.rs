@@ -17,7 +17,7 @@ pub enum Lane {
     Snapshot,
 }
 
-/// A request or an answer. `head` is encoded by `storage::codec`; `body` is payload bytes in order, in as many
+/// A request or a response. `head` is encoded by `storage::codec`; `body` is payload bytes in order, in as many
 /// slices as suits the sender: the receiver may get them in one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frame {
@@ -47,13 +47,13 @@ impl Frame {
     }
 }
 
-/// Why a request has no answer.
+/// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     /// There is no connection and none can be made now: try again later, not at once.
     #[error("node {node} is unreachable: {reason}")]
     Unreachable { node: NodeId, reason: String },
-    /// The connection broke before the answer came; whether the request arrived is unknown.
+    /// The connection broke before the response came; whether the request arrived is unknown.
     #[error("connection to node {node} broke: {reason}")]
     Broken { node: NodeId, reason: String },
 }

@@ -29,7 +29,7 @@
 //!
 //! An AMQP consumer's rate lowers its credit, so messages wait in their queue (`node_delivery::queue::quota`). While a
 //! quota keeps a connection from being read, its acknowledgements wait in the socket. The node therefore renews the
-//! connection's queue deliveries and its leases on named cursors (`delivery::consumer::lease_renewal`).
+//! connection's queue deliveries and its leases on named cursors (`node_delivery::consumer::lease_renewal`).
 mod audit;
 mod authorize;
 mod caller;

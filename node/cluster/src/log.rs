@@ -2,9 +2,9 @@
 //!
 //! # Appends and reads
 //! `produce` validates the topic and every record. Batches are stored as the producer sent them, except that a wrong
-//! maximum timestamp is corrected. `append` queues them within a byte budget, and `actors::partition` merges the
-//! waiting batches into one entry. The actor holds batches back while the quorum does not respond. `read` returns
-//! committed batches, and `wake` waits for new ones. `racks` lets a follower serve the consumers in its rack.
+//! maximum timestamp is corrected. `append` queues them within a byte budget, and `node_server::actors::partition`
+//! merges the waiting batches into one entry. The actor holds batches back while the quorum does not respond. `read`
+//! returns committed batches, and `wake` waits for new ones. `racks` lets a follower serve the consumers in its rack.
 //!
 //! Invariant: the appends of one caller to one partition are proposed in the order of the calls.
 //!

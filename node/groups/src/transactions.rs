@@ -9,7 +9,7 @@
 //!    partition tracks its open and aborted transactions in `model::partition::transactions`.
 //! 2. The client's commit or abort is one entry of the shard. The client gets its response once that entry is applied.
 //! 3. The shard's leader sends a *marker* with the outcome to each participant, and retries until the marker is applied
-//!    (`groups::coordinator::markers`). The next transaction can open meanwhile (ADR 062).
+//!    (`coordinator::markers`). The next transaction can open meanwhile (ADR 062).
 //! 4. If a transaction stays open, the participant asks the coordinator about it, and aborts it if the coordinator does
 //!    not know it (`old_rows`).
 //!

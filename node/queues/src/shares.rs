@@ -11,7 +11,7 @@
 //! 1. On a session's first fetch, the coordinator records the topic. The partition's leader then opens the cursor, or
 //!    replaces the cursor of an earlier group (`opening`). Later fetches do not contact the coordinator. Each session
 //!    is a separate consumer of the cursor (`session`).
-//! 2. The leader acknowledges and acquires records in one entry (`fetch`, `delivery::share_group`), using the same
+//! 2. The leader acknowledges and acquires records in one entry (`fetch`, `node_delivery::share_group`), using the same
 //!    proposer and wait queue as for other named cursors. It returns the batches as they are stored in the log.
 //! 3. A delivery counts once the response is written to the socket. When a session ends, its records are released. If
 //!    the node ended the session, those deliveries do not count.
@@ -20,7 +20,7 @@
 //! Before a new leader proposes anything else, it *recalls* the records that earlier consumers hold: it releases them
 //! without counting a delivery. `sweep` copies changed configs into idle cursors, closes cursors that no longer belong
 //! to their group, and finishes interrupted deletions. To report a group's lag, the coordinator queries the leaders of
-//! the partitions (`groups::share_lag`). `unfetched` opens the cursors that must exist before any member fetches.
+//! the partitions (`node_groups::share_lag`). `unfetched` opens the cursors that must exist before any member fetches.
 //!
 //! Invariant: a group records a topic before it opens a cursor there, so a cursor that the group does not know can
 //! safely be closed.

@@ -16,7 +16,7 @@
 //! A JetStream consumer is a named cursor with leases. For a push consumer, the leader only announces the consumer with
 //! an *offer* in the interest table. The subscriber's node then takes the messages as it does for a pull
 //! (`node/nats/src/source.rs`). A consumer that acknowledges nothing, such as a key-value watcher, is a reader instead
-//! (`delivery::reader`, ADR 029). Searches, filters and counts by subject use `delivery::subject_index`.
+//! (`node_delivery::reader`, ADR 029). Searches, filters and counts by subject use `node_delivery::subject_index`.
 mod advisories;
 mod channel_table;
 mod channels;

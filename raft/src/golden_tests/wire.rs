@@ -1,4 +1,4 @@
-//! The calls of Raft between nodes, and their answers.
+//! The calls of Raft between nodes, and their responses.
 
 use bytes::Bytes;
 use model::command::Payload;

@@ -1,5 +1,5 @@
 //! Requests and responses between a queue's leader and its *gateways*, the nodes that its clients are connected to.
-//! `delivery::queue` describes the flow.
+//! `node_delivery::queue` describes the flow.
 //!
 //! A frame consists of a *head*, which is a `Request` or `Response` encoded by `storage::codec`, and of opaque *parts*.
 //! Record batches travel as parts, and are never decoded here.
@@ -68,8 +68,8 @@ pub enum Request {
         /// The messages in the order of delivery.
         items: Vec<Item>,
     },
-    /// Leader to gateway: asks the gateway to send `SyncConsumers` if it has consumers. `delivery::queue::responses`
-    /// encodes the response.
+    /// Leader to gateway: asks the gateway to send `SyncConsumers` if it has consumers.
+    /// `node_delivery::queue::responses` encodes the response.
     ReportConsumers,
     /// Delivers the frame part to the reply mailbox that this secret identifies. Without a part, the request only
     /// checks that the mailbox exists.
@@ -183,7 +183,7 @@ pub enum Unpublished {
     /// The node appended nothing. The sender should retry at the current leader, which may be the same node.
     NotHere,
     /// For a dead letter: an earlier dead letter is missing and must be sent first. For a publish, see
-    /// `delivery::queue::responses::MAYBE_APPENDED`.
+    /// `node_delivery::queue::responses::MAYBE_APPENDED`.
     Early,
     /// The append failed, or its outcome is unknown.
     Failed(String),
@@ -194,7 +194,7 @@ pub enum Unpublished {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumerRefused {
-    /// Stands for both reasons of `delivery::queue::responses::NotAdmitted`.
+    /// Stands for both reasons of `node_delivery::queue::responses::NotAdmitted`.
     Exclusive,
 }
 
