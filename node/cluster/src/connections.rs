@@ -1,7 +1,13 @@
-//! The client connections of this node: the limit across all protocols, and the register that operators see and close
-//! connections from. A connection is listed from its accept on, as long as its [`RegisteredConnection`] lives.
-//! The limits of users and virtual hosts count what is listed here.
-//! A request never takes the register's lock: a door calls in only for a login, a name or a new channel.
+//! Tracks, limits and closes the client connections of all protocols.
+//!
+//! Operators need one list of clients, and limits must apply across protocols, so each node keeps a single registry. A
+//! listener takes a slot under the node's connection limit, and registers the connection when it accepts it. The
+//! protocol handler then records the login, the client's name and its AMQP channels (`channels`). The limits per user
+//! and per virtual host count the entries of this node's registry. Ordinary requests do not take the registry's lock:
+//! traffic is counted per connection, and added to the user's metrics periodically (`user_metrics`).
+//!
+//! An entry is removed when its `RegisteredConnection` is dropped, or when the node closes the connection. Nothing here
+//! is replicated. `clients` gathers the lists of all nodes on request, and names the nodes that do not respond.
 mod channels;
 mod clients;
 mod user_metrics;
@@ -33,11 +39,11 @@ pub use clients::BlockedConnections;
 
 /// How often connections are checked for deleted virtual hosts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A rate covers between one and two of these.
+/// How often a connection's byte counters are sampled. A reported rate covers between one and two such intervals.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// A longer name of a client is cut.
+/// The maximum length of a client's name. Longer names are truncated.
 pub const CLIENT_NAME_BYTES_MAX: usize = 1_024;
-/// The client property that holds its name, in every protocol.
+/// The client property under which the connection's name is stored, for every protocol.
 const NAME: &str = "connection_name";
 
 struct Registry {
@@ -49,6 +55,7 @@ struct Registry {
     rejections: LogLimit,
 }
 
+/// The registry's entry for one open connection.
 struct Open {
     report: ClientReport,
     channels: ChannelList,
@@ -57,7 +64,7 @@ struct Open {
     meter: Arc<ByteMeter>,
     throttle: Throttle,
     user_metrics: UserMetrics,
-    /// Rates count from the older sample to the present.
+    /// Rates are computed from the older of the two samples to the present.
     older: Sample,
     newer: Sample,
     close: oneshot::Sender<String>,
@@ -76,7 +83,7 @@ impl Sample {
     }
 
     fn traffic_since(self, earlier: Self, throttled: Duration) -> ClientTraffic {
-        // The first bytes of a new connection would make a huge rate.
+        // Divide by at least one second, or the first bytes of a new connection would yield a huge rate.
         let seconds = (self.at - earlier.at).as_secs_f64().max(1.0);
         let rate = |bytes: u64| (bytes as f64 / seconds).ceil() as u64;
         ClientTraffic {
@@ -95,7 +102,7 @@ impl Open {
     }
 }
 
-/// A limit of a user or a virtual host that allows no more on this node, in RabbitMQ's words.
+/// A user or a virtual host has reached a connection or channel limit on this node. The messages match RabbitMQ's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LimitReached {
     #[error("connection refused for user '{user}': user connection limit ({limit}) is reached")]
@@ -106,7 +113,7 @@ pub enum LimitReached {
     Channels { user: String, limit: u64 },
 }
 
-/// A connection in the register.
+/// A protocol handler's handle on its entry in the connection registry. Dropping the handle removes the entry.
 pub struct RegisteredConnection {
     connections: Connections,
     number: u64,
@@ -115,12 +122,12 @@ pub struct RegisteredConnection {
 }
 
 impl RegisteredConnection {
-    /// Unique on this node since its start, and above 0.
+    /// Returns the connection's id, which is positive and unique on this node since its start.
     pub fn id(&self) -> u64 {
         self.number
     }
 
-    /// Follows the connection's login and name.
+    /// Returns the connection's quota throttle, which follows changes of the connection's user and client name.
     pub fn throttle(&self) -> &Throttle {
         &self.throttle
     }
@@ -129,24 +136,25 @@ impl RegisteredConnection {
         &self.outage
     }
 
-    /// `None` once the node has closed the connection.
+    /// Runs `work` on the connection's registry entry. Returns `None` if the node has already closed the connection.
     fn with<T>(&self, work: impl FnOnce(&mut Open) -> T) -> Option<T> {
         self.connections.registry.open.lock().get_mut(&self.number).map(work)
     }
 
-    /// Records whom the connection serves, and takes a place among the connections of that user and of `vhost`, which
-    /// is empty in a protocol that has none.
+    /// Records the connection's user and virtual host, and counts the connection toward their limits. `vhost` is empty
+    /// for a protocol without virtual hosts.
     ///
     /// # Errors
-    /// No place is left; the connection stays what it was.
+    /// The user or the virtual host has reached its connection limit. The registry entry is then unchanged.
     pub fn note_login(&self, caller: &Caller, vhost: &str) -> Result<(), LimitReached> {
         let user = caller.principal.name();
         let quotas = self.connections.base.image().quotas().clone();
-        // A client that has yet to log in must get the chance.
+        // The limits do not apply to a client that has yet to authenticate, or it could never send its credentials.
         let is_limited = caller.principal.quota_user().is_some() && self.connections.access.admits(caller).is_ok();
         let mut all = self.connections.registry.open.lock();
         if is_limited {
             let is_full = |limit: u64, is_alike: &dyn Fn(&ConnectionReport) -> bool| {
+                // A connection that authenticates again must not be rejected for the slot that it already holds.
                 let has_place = all.get(&self.number).is_some_and(|open| is_alike(&open.report.connection));
                 !has_place && all.values().filter(|open| is_alike(&open.report.connection)).count() as u64 >= limit
             };
@@ -193,7 +201,7 @@ impl RegisteredConnection {
         self.with(|open| open.report.connection.client.get(NAME).cloned()).flatten()
     }
 
-    /// An empty name removes the name.
+    /// Sets the client's name, which is also its client id for quotas. An empty name removes the name.
     pub fn set_name(&self, name: &str) {
         let name = &name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)];
         self.throttle.set_client_id(name);
@@ -203,10 +211,11 @@ impl RegisteredConnection {
         });
     }
 
-    /// Lists a channel of the connection. It counts among its user's channels as long as the result lives.
+    /// Registers an AMQP channel of this connection. The channel counts toward its user's limit until the returned
+    /// handle is dropped.
     ///
     /// # Errors
-    /// The user has as many channels as it may.
+    /// The user has reached its channel limit on this node.
     pub fn list_channel(&self, caller: &Caller, number: u16) -> Result<ListedChannel, LimitReached> {
         let quotas = self.connections.base.image().quotas().clone();
         let mut all = self.connections.registry.open.lock();
@@ -221,7 +230,7 @@ impl RegisteredConnection {
         Ok(all.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default())
     }
 
-    /// Logs a rejection, which Kafka's protocol cannot even tell its client.
+    /// Logs that a limit was reached, and returns the reason. Kafka's protocol cannot report this reason to the client.
     fn reject(&self, user: &str, reason: LimitReached) -> LimitReached {
         if let Some(refused) = self.connections.registry.rejections.count(user) {
             tracing::warn!(refused, %reason, "a client has exceeded its quota");
@@ -229,7 +238,7 @@ impl RegisteredConnection {
         reason
     }
 
-    /// Records the connection's first publish, from which on a disk alarm blocks it.
+    /// Records that the connection has published a message. From then on, a disk alarm blocks the connection.
     pub fn note_publish(&self) {
         self.with(|open| open.has_published = true);
     }
@@ -239,8 +248,8 @@ impl RegisteredConnection {
         self.with(|open| open.waits_for_disk_quota = waits);
     }
 
-    /// Waits until the node closes the connection, and returns the reason. From this call on the door ends the
-    /// connection itself; without the call the listener drops it. Call it once.
+    /// Waits until the node closes the connection, and returns the reason. After this call, the protocol handler must
+    /// close the connection itself; otherwise the listener drops it. Call this method only once.
     pub fn closed(&self) -> impl Future<Output = String> + use<> {
         let (close, closed) = oneshot::channel();
         self.with(|open| open.close = close);
@@ -267,7 +276,7 @@ impl Registry {
     }
 }
 
-/// The client connections of this node, and the lists of those of all nodes.
+/// Holds this node's connection registry, and lists the connections of all nodes.
 #[derive(Clone)]
 pub struct Connections {
     base: Arc<Base>,
@@ -280,7 +289,7 @@ impl Connections {
         Self { registry: Arc::new(Registry::new(base.config.limits.connections_max)), base, access }
     }
 
-    /// How many AMQP connections this node has had, and how many are open.
+    /// Returns the number of AMQP connections opened since this node started, and the number that are open now.
     pub fn amqp_counts(&self) -> (u64, u64) {
         let all = self.registry.open.lock();
         let open = all.values().filter(|open| open.report.is_open_amqp()).count();
@@ -292,8 +301,8 @@ impl Connections {
         self.registry.places.clone().try_acquire_owned().ok()
     }
 
-    /// Lists a new connection, and counts its bytes. The receiver gets the reason for closing it, unless its door has
-    /// called [`RegisteredConnection::closed`].
+    /// Registers a new connection and starts counting its bytes. When the node closes the connection, the returned
+    /// receiver gets the reason, unless the protocol handler has called [`RegisteredConnection::closed`].
     pub fn register(
         &self,
         protocol: ListenerLabel,
@@ -340,7 +349,7 @@ impl Connections {
         (RegisteredConnection { connections: self.clone(), number, throttle, outage }, closed)
     }
 
-    /// Moves the start of the rates forward, and updates the users' metrics. Call it about once a second.
+    /// Advances the window of the traffic rates, and updates the per-user metrics. Call it about once a second.
     pub fn sample(&self) {
         let now = Instant::now();
         for open in self.registry.open.lock().values_mut() {
@@ -370,6 +379,7 @@ impl Connections {
         open.values().filter(|open| open.report.is_open_amqp()).map(Open::connection).collect()
     }
 
+    /// Returns the names of this node's connections that a disk alarm or a disk quota blocks.
     #[doc(hidden)]
     pub fn publishers_here(&self) -> Vec<String> {
         let is_alarm = !self.base.disk_alarms().is_empty();
@@ -378,6 +388,7 @@ impl Connections {
         blocked.map(|open| open.report.connection.name.clone()).collect()
     }
 
+    /// Returns this node's AMQP channels by connection. With `queue`, returns only the channels that consume from it.
     #[doc(hidden)]
     pub fn channels_here(&self, queue: Option<GroupId>) -> Vec<(ConnectionReport, Vec<ChannelReport>)> {
         let mut by_connection = Vec::new();
@@ -416,7 +427,7 @@ impl Connections {
 /// The connections that a list or a command covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientScope {
-    /// AMQP connections past their handshake.
+    /// Only the AMQP connections that have completed their handshake.
     Amqp,
     All,
 }

@@ -1,6 +1,12 @@
-//! Whether this node can serve, as `/readyz` reports it: the node is a member, reaches a majority, is not out of
-//! service, and has no broken replica. After a start, each replica must also reach a commit index that its leader had
-//! after that start. Later elections and backlogs leave the node ready.
+//! Decides whether this node is ready to serve clients, as `/readyz` reports it.
+//!
+//! Load balancers and rolling restarts rely on readiness, so it must wait for a restarted node to catch up, but must
+//! not change with every election. A node is ready if it is a cluster member, reaches a controller majority, is not out
+//! of service (see `verdict`), and has no broken replica. After a start, each replica must also reach a commit index
+//! that its leader had after that start. Later partition elections and backlogs leave the node ready.
+//!
+//! A node that is not ready reports the reason, and does nothing else about it here. `log` writes changes of the node's
+//! condition to the log. This file also reports the node's version and resource usage to other nodes.
 mod log;
 
 use std::sync::Arc;
@@ -20,10 +26,10 @@ use tokio::time::Instant;
 use crate::access::Access;
 use crate::{Metadata, Readiness};
 
-/// What an operator does about a quarantined replica.
+/// The advice for an operator about a quarantined replica.
 const RECOVERY: &str =
     "the replica is rebuilt automatically when all other replicas are in sync, so keep their nodes running";
-/// How long the controller may be without a leader while its majority is there.
+/// How long the controller may have no leader, although a majority is reachable, before this node becomes unready.
 const ELECTION: Duration = Duration::from_secs(3);
 /// How long a starting node waits for a group's leader before it skips the groups that have none.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,18 +38,18 @@ const CATCHING_UP: &str = "catching up";
 /// The value of [`Progress::next`] once all replicas have caught up.
 const CAUGHT_UP: u32 = u32::MAX;
 
-/// What earlier checks have seen.
+/// The state that readiness checks keep between calls.
 #[derive(Default)]
 struct Progress {
-    /// The first Raft group that has not caught up since the start.
+    /// The id of the first Raft group that has not caught up since this node started.
     next: AtomicU32,
-    /// Since when that group has had no leader.
+    /// The time since which the group `next` has had no leader.
     leaderless_since: Mutex<Option<Instant>>,
     /// When the controller last had a leader.
     led: Mutex<Option<Instant>>,
 }
 
-/// Says whether this node can serve, and logs why it cannot.
+/// Reports whether this node can serve clients, and logs why it cannot.
 #[derive(Clone)]
 pub struct Health {
     base: Arc<Base>,
@@ -59,9 +65,10 @@ impl Health {
         Self { base, access, metadata, progress: Arc::default(), nacks: Arc::default() }
     }
 
-    /// Whether this node can serve, and why not.
+    /// Reports whether this node can serve clients, and the reason if it cannot.
     pub fn readiness(&self) -> Readiness {
-        // `Access::lack` reads the membership too. A second borrow would deadlock behind a waiting writer.
+        // Clone the value to release the lock. `Access::lack` reads the membership too, and a second borrow would
+        // deadlock behind a waiting writer.
         let membership = self.base.membership.borrow().clone();
         let reason = match &membership {
             _ if self.base.is_stopping() => Some("this node is stopping".to_owned()),
@@ -83,29 +90,31 @@ impl Health {
         };
         let Some(reason) = reason else { return Readiness { ready: true, reason: String::new() } };
 
-        // A fork is the likely cause. It does not make a node unready, since the larger side goes on serving.
+        // A replaced or outdated data directory is the likely cause, so add it to the reason. Such a conflict alone
+        // does not make a node unready, because the majority side continues to serve.
         let replacement = self.base.peers.directory().replacement();
         let reasons: Vec<String> = replacement.into_iter().chain([reason]).chain(self.forks()).collect();
         Readiness { ready: false, reason: reasons.join("; ") }
     }
 
-    /// Says for each node whose data directory contradicts this node's which of the two is an old copy.
+    /// Returns a message for each node whose data directory conflicts with this node's. The message says which of the
+    /// two directories is an old copy.
     pub fn forks(&self) -> Vec<String> {
         self.base.peers.directory().forks()
     }
 
-    /// Whether `node` is silent, and not only towards this node.
+    /// Whether `node` is down for the whole cluster, as opposed to unreachable only over some links.
     pub fn is_absent(&self, node: NodeId) -> bool {
         !self.base.is_alive(node) && self.base.router.cut_from(node).is_empty()
     }
 
-    /// Whether `node` runs and keeps standing still.
+    /// Whether `node` is alive, but its process pauses repeatedly.
     pub fn stalls(&self, node: NodeId) -> bool {
         let slack = self.base.router.peer(node).map_or_else(|| self.base.router.slack(), |peer| peer.slack);
         self.base.is_alive(node) && !slack.is_zero()
     }
 
-    /// The voters of the controller that this node does not reach, if the rest is no majority.
+    /// Returns the controller voters that this node cannot reach, if the reachable ones are not a majority.
     pub fn missing_majority(&self) -> Option<Vec<NodeId>> {
         let voters = self.base.router.controller()?.status_now().voters;
         let nodes = voters.iter().map(|voter| voter.node());
@@ -113,7 +122,8 @@ impl Health {
         (!missing.is_empty() && missing.len() * 2 >= voters.len()).then_some(missing)
     }
 
-    /// Why the controller does not serve this node. Call it once a second, so that it knows how long an election takes.
+    /// Returns why this node cannot use the controller, if it cannot. Call it once a second: it records when the
+    /// controller last had a leader, in order to tolerate a short election.
     pub(super) fn controller_fault(&self) -> Option<String> {
         let Some(controller) = self.base.router.controller() else {
             return Some("the controller replica on this node is not running".to_owned());
@@ -136,7 +146,7 @@ impl Health {
         led.is_none_or(|led| led.elapsed() >= ELECTION).then(|| "controller: no leader".to_owned())
     }
 
-    /// A replica of this node that does not work, and why.
+    /// Describes the first replica on this node that is quarantined, has stopped or has failed to open.
     fn broken_replica(&self) -> Option<String> {
         self.base.image().groups_of_node(self.base.node_id()).find_map(|(topic, index, partition)| {
             let group = partition.group;
@@ -152,7 +162,9 @@ impl Health {
         })
     }
 
-    /// What this node still waits for after its start. Replicas open in the order of their groups.
+    /// Returns what this node still waits for after its start, or `None` once all replicas have caught up. Replicas
+    /// open in the order of their group ids, so each call resumes at the first group that was lagging in the previous
+    /// call.
     fn starting(&self) -> Option<String> {
         let next = &self.progress.next;
         let from = next.load(Ordering::Relaxed);
@@ -179,7 +191,7 @@ impl Health {
         lagging.map(|(_, why)| why)
     }
 
-    /// The first replica of this node from group `from` on that has not caught up at this moment, and why.
+    /// Returns the first local replica, starting at group `from`, that is lagging at this moment, and the reason.
     pub fn first_lagging(&self, from: GroupId) -> Option<(GroupId, String)> {
         self.find_lagging(from, |group, raft| current_lag(&self.base, group, raft))
     }
@@ -201,7 +213,7 @@ impl Health {
             return Some((GroupId::CONTROLLER, "this node is not registered yet".to_owned()));
         }
 
-        // An old image lacks replicas that this node has to wait for.
+        // An outdated metadata image may omit replicas that this node has to wait for.
         let leader = self.base.controller().and_then(|node| self.base.router.peer(node));
         let is_old = leader.is_some_and(|leader| image.version < leader.image_version);
         if let Some(what) = lag_of(GroupId::CONTROLLER).or(is_old.then_some(CATCHING_UP)) {
@@ -213,6 +225,7 @@ impl Health {
         })
     }
 
+    /// Reports this node's version, uptime, resource usage and readiness.
     pub fn state_here(&self) -> NodeState {
         let disk = self.base.log_reader.disk_usage().ok();
         let readiness = self.readiness();
@@ -231,7 +244,7 @@ impl Health {
     }
 }
 
-/// Why a replica lags, judged only by what the replica itself knows to be committed.
+/// Returns why a replica lags, based only on the commit index that the replica itself knows.
 fn current_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'static str> {
     let mark = raft.mark();
     if mark.leader.is_none() && !base.is_majority_down(group) {
@@ -240,7 +253,8 @@ fn current_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'stat
     (mark.applied < mark.committed).then_some(CATCHING_UP)
 }
 
-/// Why a replica may lack entries that were committed before this node started.
+/// Returns why a replica may lack entries that were committed before this node started, or `None` if the node need not
+/// wait for that replica.
 fn startup_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'static str> {
     let router = &base.router;
     let mark = raft.mark();
@@ -256,7 +270,8 @@ fn startup_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'stat
         return None;
     }
 
-    // A replica remembers its leader across a restart, so only a current claim shows that the group has one.
+    // A replica remembers its leader across a restart, so only a leader's current announcement proves that the group
+    // has one.
     let is_reached = |node: NodeId| router.reaches(node) && !router.cut_from(node).contains(&router.node());
     let is_led = raft.status_now().leads() || (router.claim(group).is_some() && leader.node.is_some_and(is_reached));
     if base.is_majority_down(group) {
@@ -268,7 +283,7 @@ fn startup_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'stat
     }
 }
 
-/// Says that a majority is missing, as the reason of a node that is not ready.
+/// Formats the readiness reason for a missing controller quorum.
 fn no_majority(missing: &[NodeId]) -> String {
     let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
     format!("no controller quorum: {} cannot be reached", missing.join(" and "))

@@ -1,5 +1,15 @@
-//! Transfers leaderships on request, from any node, and reports the replication progress of a group.
-//! Never transfers to a replica that is dead or out of sync. A majority elects, so no acknowledged write is lost.
+//! Moves the leadership of Raft groups between nodes: on request, for balance, and after a failure.
+//!
+//! Raft elects some leader eventually, but it neither spreads leaders evenly nor reacts quickly to a dead node. This
+//! file implements a planned transfer, which any node can start (ADR 069). That node checks that the target is alive
+//! and in sync, and sends a request to the current leader (`peer_requests`). The leader checks that the target has no
+//! backlog (`backlog`) and starts Raft's leadership transfer. The requesting node then waits for the new leader.
+//!
+//! `balancing` starts such transfers automatically, away from drained or slow nodes and back to preferred leaders.
+//! `failover` starts early elections when a leader's node dies, and transfers leaderships before a shutdown.
+//!
+//! A transfer can time out, or a different node can win the election. The caller then gets a `TransferError`. Every
+//! leader is still elected by a majority, so no acknowledged write is lost.
 pub(crate) mod backlog;
 mod balancing;
 pub mod failover;
@@ -21,7 +31,7 @@ use crate::{ClusterAdmin, LocalReplicas};
 /// How often the router is polled for the new leader.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Why a leadership was not handed over.
+/// Why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     #[error("no such topic or partition")]
@@ -30,10 +40,10 @@ pub enum TransferError {
     NotNeeded(NodeId),
     #[error("there is currently no leader")]
     Leaderless,
-    /// The node has no replica that could lead now.
+    /// The target node has no replica that can become the leader at the moment.
     #[error("node {node} cannot become the leader: {why}")]
     Ineligible { node: NodeId, why: &'static str },
-    /// The leader rejected or did not answer.
+    /// The current leader rejected the request or did not respond.
     #[error("leadership transfer failed: {0}")]
     Leader(#[from] PeerCallError),
     #[error("leadership transfer failed: node {0} was elected instead")]
@@ -52,8 +62,8 @@ impl ClusterAdmin {
         self.transfer_waiting(partition, to, Instant::now() + NEWS_TIMEOUT).await
     }
 
-    /// Like [`Self::transfer`], but waits only until `deadline` for the transfer to become possible. The partitions of
-    /// one request share that time.
+    /// Like [`Self::transfer`], but waits only until `deadline` for the transfer to become possible. A request for
+    /// several partitions passes the same deadline for all of them.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -78,10 +88,10 @@ impl ClusterAdmin {
         Ok(to)
     }
 
-    /// Makes the replica on `to` lead a group.
+    /// Transfers the leadership of a Raft group to the replica on node `to`.
     ///
     /// # Errors
-    /// Why the leadership stays.
+    /// See [`TransferError`].
     pub async fn transfer_group(&self, group: GroupId, to: NodeId) -> Result<(), TransferError> {
         self.leaders().transfer_group_waiting(group, to, Instant::now() + NEWS_TIMEOUT).await
     }
@@ -99,16 +109,16 @@ impl Leaders {
         Self { base, replicas }
     }
 
-    /// The members of a group, as its leader sees them.
+    /// Asks a Raft group's leader for the group's members and their replication progress.
     ///
     /// # Errors
-    /// The group has no leader, or the leader does not answer.
+    /// The group has no leader, or the leader does not respond.
     pub async fn quorum(&self, group: GroupId) -> Result<Quorum, PeerCallError> {
         self.base.call_leader(group, requests::Quorum { group }).await
     }
 
-    /// Makes the replica on `to` lead a group. Waits until `deadline` for news that would allow the transfer: the
-    /// leader of a new partition, the heartbeat of a restarted node, or a replica that is in sync again.
+    /// Transfers the leadership of a Raft group to node `to`. If that is not possible yet, waits until `deadline`: a
+    /// new partition may soon have a leader, a restarted node may send a heartbeat, or the replica may catch up.
     pub(super) async fn transfer_group_waiting(
         &self,
         group: GroupId,
@@ -123,6 +133,8 @@ impl Leaders {
         let deadline = Instant::now() + HandOver::WITHIN;
         self.base.call_node(leader, HandOver { group, to }).await?;
 
+        // Wait until this node learns the result of the election, so that the caller's next request sees the new
+        // leader.
         loop {
             let Leadership { node, term } = self.base.router.leader(group);
             match node {
@@ -136,7 +148,7 @@ impl Leaders {
         }
     }
 
-    /// The group's leader, if the replica on `to` can take over from it now.
+    /// Returns the group's current leader if the replica on `to` can take over, and otherwise the reason against it.
     fn leader_to_replace(&self, group: GroupId, to: NodeId) -> Result<NodeId, TransferError> {
         let leader = self.base.router.leader(group).node.ok_or(TransferError::Leaderless)?;
         if leader == to {

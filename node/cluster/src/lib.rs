@@ -74,7 +74,7 @@ pub use verdict::{Judge, Outage, OutageWatch, is_withdrawn};
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
-/// The cluster in the hands of a caller that may change its nodes, leaders and replicas.
+/// A permit to change the cluster's nodes, leaders and replicas. It proves that the caller may alter the cluster.
 pub type ClusterAdmin = Permit<Alter, Cluster>;
 
 struct Inner {
@@ -185,13 +185,15 @@ impl Cluster {
         &self.0.health
     }
 
-    /// Whether this node can serve, and why not. Programs that run a node wait for this.
+    /// Reports whether this node can serve clients, and the reason if it cannot.
     pub fn readiness(&self) -> Readiness {
         self.health().readiness()
     }
 
+    /// Authorizes `caller` to administer the cluster.
+    ///
     /// # Errors
-    /// The caller may not alter the cluster.
+    /// The caller lacks the `Alter` permission on the cluster.
     pub fn operated_by(&self, caller: &Caller) -> Result<ClusterAdmin, Forbidden> {
         self.access().authorize(caller, Alter, self.clone())
     }

@@ -1,5 +1,17 @@
-//! Controller commands: proposed here if this node leads the controller, else forwarded to the leader.
-//! Owns this node's block of producer ids. Invariant: when a caller gets a reply, this node's image has the change.
+//! Proposes metadata changes to the controller, from any node.
+//!
+//! The controller is the Raft group that stores the cluster's metadata, as in KRaft. Only its leader can accept a
+//! command, but a client may be connected to any node. `Metadata::control` therefore proposes the command locally if
+//! this node is the leader, and otherwise forwards it. The leader tells the command which nodes to avoid (`placement`),
+//! checks the metadata size limit, and appends the command to its log. The caller gets the reply only once this node's
+//! *image*, its local copy of the metadata, contains the change, so a client reads its own writes.
+//!
+//! A command that was not appended is retried until a deadline. If the leader fails or the reply is lost, the command
+//! may have been applied. It is then retried only if it is idempotent; otherwise the caller gets a timeout.
+//!
+//! This file also assigns producer ids. `features` manages feature levels, `mutation_rate` enforces Kafka's quota on
+//! partition changes, and `two_replicas` handles topics with a replication factor of two. `outcome` unpacks the
+//! controller's replies, and `news` lets a request wait for recent changes to reach this node.
 pub(crate) mod features;
 mod mutation_rate;
 pub(crate) mod news;
@@ -31,34 +43,34 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::Cluster;
 use crate::access::{Access, IdempotentWrite, Permit, Run};
 
-/// How long a command may take, election of a controller included.
+/// The time limit of a command, including retries and the election of a controller leader.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Between two attempts to find the controller's leader.
+/// The delay between two attempts to send a command to the controller's leader.
 const RETRY: Duration = Duration::from_millis(50);
-/// An encoded reply, at most.
+/// The maximum size of an encoded reply from the controller.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// The size of the image, as the controller's leader counts it during one term.
+/// The leader's running estimate of the metadata size, including uncommitted commands. It is valid for one Raft term.
 #[derive(Default)]
 struct ImageSize {
     term: u64,
     tally: Tally,
 }
 
-/// How an attempt ended.
+/// Why an attempt to run a controller command produced no reply.
 enum Attempt {
-    /// Nothing was done: try again.
+    /// The command was not appended to the controller's log, so a retry is safe.
     Again,
-    /// The command may have been applied.
+    /// The command may or may not have been applied. The string gives the cause, for the log.
     Unknown(String),
 }
 
-/// Proposes changes of the metadata to the controller, from any node.
+/// Proposes metadata changes to the controller, from any node.
 #[derive(Clone)]
 pub struct Metadata {
     base: Arc<Base>,
     access: Access,
-    /// The ids that are left of this node's block.
+    /// The unused part of the block of producer ids that the controller has allocated to this node.
     producer_ids: Arc<tokio::sync::Mutex<Range<i64>>>,
     image_size: Arc<Mutex<ImageSize>>,
 }
@@ -68,11 +80,12 @@ impl Metadata {
         Self { base, access, producer_ids: Arc::default(), image_size: Arc::default() }
     }
 
-    /// Runs a command on the controller's leader and waits until this node's image has it. An idempotent command is
-    /// retried if its outcome is lost.
+    /// Runs a command on the controller's leader, and waits until this node's metadata image contains the change. An
+    /// idempotent command is retried if its reply is lost.
     ///
     /// # Errors
-    /// No leader within the deadline, or the outcome is unknown. A rejection is in the reply.
+    /// No leader responded before the deadline, or the outcome is unknown. If the controller rejects the command, the
+    /// rejection is part of the reply.
     pub fn control(&self, command: Permit<Run, Command>) -> BoxFuture<'_, Result<controller::Reply, Error>> {
         Box::pin(async move {
             let deadline = Instant::now() + DEADLINE;
@@ -80,11 +93,13 @@ impl Metadata {
             if let Command::CreateTopics(create) = &mut command {
                 self.make_three_of_two(create);
             }
-            // The leader may be of an older build, whose gate cannot decode the command. The level never falls.
+            // The leader may run an older version that cannot decode the command, so the sender checks the storage
+            // level. That level never decreases, so the check still holds when the command arrives.
             if let Err(rejection) = self.require(command.level()).await {
                 let outcome = command.refused(&rejection.to_string());
                 return Ok(controller::Reply { version: self.base.image().version, outcome });
             }
+
             let encoded = storage::codec::encode(&command);
             let image = self.base.image();
             loop {
@@ -110,10 +125,13 @@ impl Metadata {
         })
     }
 
+    /// Proposes the command locally if `leader` is this node, and otherwise forwards it to `leader`.
     async fn attempt(&self, leader: NodeId, command: &Command, encoded: Bytes) -> Result<controller::Reply, Attempt> {
         if leader == self.base.node_id() {
             return self.propose(encoded).await;
         }
+
+        // A leader with an older version may be unable to decode an upgrade command, so check before sending it.
         if let Some(rejection) = self.too_early(command, &self.base.image(), std::iter::once(leader)) {
             return Ok(rejection);
         }
@@ -125,10 +143,10 @@ impl Metadata {
         }
     }
 
-    /// Runs a forwarded command on the leader. Returns the encoded reply.
+    /// Runs a command that another node has forwarded to this node, and returns the encoded reply.
     ///
     /// # Errors
-    /// Not the leader (then nothing was done), or the outcome is unknown.
+    /// This node does not lead the controller or is busy, so nothing has changed; or the outcome is unknown.
     pub async fn serve_control(&self, encoded: Bytes) -> Result<Bytes, RemoteError> {
         match self.propose(encoded).await {
             Ok(reply) => Ok(storage::codec::encode(&reply)),
@@ -137,6 +155,7 @@ impl Metadata {
         }
     }
 
+    /// Checks a command on the controller's leader, appends it to the Raft log, and waits until it is applied.
     async fn propose(&self, encoded: Bytes) -> Result<controller::Reply, Attempt> {
         let group = self.base.router.controller().ok_or(Attempt::Again)?;
         let command = storage::codec::decode::<Command>(&encoded, limits::ENTRY_BYTES_MAX);
@@ -145,15 +164,19 @@ impl Metadata {
         if let Some(rejection) = self.too_early(&command, &image, image.nodes.keys().copied()) {
             return Ok(rejection);
         }
+
+        // The leader writes its view of dead nodes into the command, so that all replicas compute the same placement.
         let command = placement::avoid_failed_nodes(command.on(self.terms(&image)), &image, &self.base.router);
         let growth = match self.admit(&command, encoded.len(), &image, group.status_now().term) {
             Ok(growth) => growth,
             Err(outcome) => return Ok(controller::Reply { version: image.version, outcome }),
         };
+
         let body = storage::codec::encode(&command);
         let payload = Payload::command(Tag::Controller, self.base.clock.wall_ms(), body);
         let (proposing, image_size) = (group.propose(vec![payload]), self.image_size.clone());
-        // The growth counts until the command is decided, even if the caller stops waiting.
+        // The size reservation must last until Raft decides the command, even if the caller stops waiting. A separate
+        // task therefore releases it.
         let decided = tokio::spawn(async move {
             let decided = proposing.await;
             image_size.lock().tally.landed(growth);
@@ -165,14 +188,15 @@ impl Metadata {
                 other => Err(Attempt::Unknown(format!("unexpected reply {other:?}"))),
             },
             Some(Err(ProposeError::NotLeader { .. } | ProposeError::Busy)) => Err(Attempt::Again),
-            // The sender has checked the level, so this node is about to learn of it.
+            // The sender has already seen the required storage level, so this node will soon reach it too.
             Some(Err(ProposeError::Level(_))) => Err(Attempt::Again),
             Some(Err(error)) => Err(Attempt::Unknown(error.to_string())),
             None => Err(Attempt::Unknown(format!("Raft group {} returned no result", GroupId::CONTROLLER))),
         }
     }
 
-    /// Admits a command if the image has room for it. Returns the most bytes that it can add, or the rejection.
+    /// Checks a command against the size limits of a request and of the metadata. Returns the bytes that are reserved
+    /// for the command, which are the most that it can add, or else the rejection.
     fn admit(&self, command: &Command, bytes: usize, image: &Image, term: u64) -> Result<usize, Outcome> {
         if bytes > limits::COMMAND_BYTES_MAX {
             let most = limits::COMMAND_BYTES_MAX >> 20;
@@ -187,20 +211,22 @@ impl Metadata {
         image.size().admit(command, &mut image_size.tally)
     }
 
-    /// What this node, as the controller's leader, adds to a command that places replicas.
+    /// Returns the inputs for replica placement that are not in the metadata: the nodes that this node considers dead,
+    /// and its limit of replicas per node.
     pub fn terms(&self, image: &Image) -> Terms {
         let dead = image.nodes.keys().copied().filter(|node| self.base.router.is_given_up(*node)).collect();
         let replicas_per_node_max = u32::try_from(self.base.config.limits.partitions_max).unwrap_or(u32::MAX);
         Terms { dead, replicas_per_node_max }
     }
 
-    /// Waits briefly until the image of every live node has `version`, because the client that made a change may
-    /// tell a client of any other node about it.
+    /// Waits briefly until every live node has applied metadata `version`. An application that has made a change may
+    /// use it right away through a connection to another node.
     pub async fn spread(&self, version: u64) {
         let _known = self.base.call_all(AwaitImage { version }).await;
     }
 
-    /// Makes one attempt at the controller's current leader. The attempt ends early if another node takes over.
+    /// Sends the command once to the controller's current leader. The attempt ends early if another node becomes
+    /// leader.
     async fn attempt_at_leader(&self, command: &Command, encoded: Bytes) -> Result<controller::Reply, Attempt> {
         let leader = self.base.controller().ok_or(Attempt::Again)?;
         let attempt = Box::pin(self.attempt(leader, command, encoded));
@@ -215,10 +241,11 @@ impl Metadata {
 }
 
 impl Permit<IdempotentWrite, Cluster> {
-    /// A fresh producer id with epoch 0.
+    /// Returns an unused producer id and its epoch, which is 0. Ids come from a block that this node reserves in the
+    /// controller, so most calls need no controller command.
     ///
     /// # Errors
-    /// The controller cannot be reached for a new block.
+    /// The block is used up, and the controller does not allocate a new one.
     pub async fn producer_id(&self) -> Result<(i64, i16), Error> {
         let mut block = self.metadata().producer_ids.lock().await;
         if block.is_empty() {
@@ -234,7 +261,8 @@ impl Permit<IdempotentWrite, Cluster> {
     }
 }
 
-/// Whether a repeat of the command changes nothing more, and gets the same reply. `image` is from before the command.
+/// Whether a command is idempotent: a retry has no further effect and gets the same reply. `image` is the metadata from
+/// before the first attempt.
 fn may_repeat(command: &Command, image: &Image) -> bool {
     match command {
         // A retry could delete an object that was declared again in the meantime. A queue that is declared again on an

@@ -1,6 +1,16 @@
-//! Operations: long work that the controller's leader carries out step by step. Progress is in the image, so a new
-//! leader resumes it. Also the methods that plan, start, pause and cancel operations.
-//! `model` decides where replicas may be, and its `Scheduler` decides which moves start, wait or are skipped.
+//! Runs long administrative operations: rebalances, partition moves, drains and decommissions (ADR 008).
+//!
+//! Copying replicas can take hours, and must survive the failure of any node. An operation is therefore planned once
+//! (`planner`, `drain`) and stored in the controller with its list of moves. The controller's leader advances all open
+//! operations several times per second. `model`'s `Scheduler` decides which moves start, wait or are skipped. Starting
+//! a move only changes the partition's target replicas in the metadata; the partition's leader then changes the Raft
+//! membership (`reassignments`). When a move is complete, the preferred leader takes over the partition.
+//!
+//! Progress is stored in the controller too, so a new controller leader resumes the operation. A step that fails is
+//! retried in the next round. If an operation is cancelled or fails, the moves that are still copying are reverted.
+//!
+//! While no operation is open, the controller's leader adds replicas to coordinator shards that were created when the
+//! cluster had fewer nodes.
 mod drain;
 mod planner;
 mod reassignments;
@@ -35,36 +45,37 @@ pub use reassignments::Reassignments;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a partition's leader may take to report its progress.
 const ANSWER: Duration = Duration::from_millis(500);
-/// How long a target node may be silent before its moves are given up.
+/// How long a target node may send no heartbeats before the moves to that node are abandoned.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(60 * limits::TARGET_TIMEOUT_MINUTES);
-/// The delay before shards that fit on no disk are planned again. Each plan asks all nodes for their sizes.
+/// The delay before the next attempt to add replicas to coordinator shards that fit on no disk. Each attempt asks all
+/// nodes for their replica sizes.
 const WIDEN_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// What to do about a plan that does not fit.
+/// The advice for an operator whose plan does not fit on the disks.
 const FREE_SPACE: &str = "Add disk space or a node, delete topics or shorten their retention, and then try again. \
                           The reserve is 1.25 times storage.disk_free_bytes_min.";
 
-/// Why an operation was not begun.
+/// Why an operation could not be started or changed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum NotBegun {
     /// Partitions would lose their majority.
     #[error("{} partition(s) would have no majority of replicas in sync. {}", .0.len(), past_risks(.0))]
     Quorum(Vec<Risk>),
-    /// Only drained nodes hold the other replicas of this partition.
+    /// All other replicas of this partition are on drained nodes, so none can become its leader.
     #[error(
         "all other nodes with a replica of {0} are drained, so none can become its leader. Run `flotilla node \
          undrain` for one of them, or add `--force` to leave such leaders where they are"
     )]
     Stranded(String),
-    /// Replicas have no other place.
+    /// These replicas cannot be moved to any other node.
     #[error("{} replica(s) cannot be moved to another node. {}", .0.len(), past_stays(.0))]
     NoPlace(Vec<Stay>),
-    /// The copies do not fit on these disks.
+    /// The new replicas do not fit on these disks.
     #[error("the plan does not fit: {}. {}", list_shortages(.0), FREE_SPACE)]
     NoSpace(Vec<Shortage>),
-    /// The node is still in use, in these ways.
+    /// The node cannot be removed. Each string describes one way in which it is still in use.
     #[error("node {0} cannot be removed yet: first run `flotilla node decommission {0} --watch`, then stop the node")]
     InUse(NodeId, Vec<String>),
-    /// The controller's rejection.
+    /// The request is invalid, or the controller has rejected it.
     #[error(transparent)]
     Refused(#[from] controller::Error),
     /// The controller could not be reached in time.
@@ -72,7 +83,7 @@ pub enum NotBegun {
     Controller(#[from] Error),
 }
 
-/// What to do about partitions that would lose their majority.
+/// Returns advice for the operator about partitions that would lose their majority.
 fn past_risks(risks: &[Risk]) -> String {
     let mut ways = Vec::new();
     if risks.iter().any(|risk| !risk.is_unavoidable) {
@@ -88,7 +99,7 @@ fn past_risks(risks: &[Risk]) -> String {
     ways.join(" ")
 }
 
-/// What to do about replicas that cannot leave their node.
+/// Returns advice for the operator about replicas that cannot be moved off their node.
 fn past_stays(stays: &[Stay]) -> String {
     let way = |stay: &Stay| match stay.why {
         Why::NoNode(_) if has_shard_replication(&stay.topic) => {
@@ -112,7 +123,7 @@ fn list_shortages(shortages: &[Shortage]) -> String {
     Vec::from_iter(shortages.iter().map(Shortage::to_string)).join("; ")
 }
 
-/// Rejects a plan that has any of these `shortages`.
+/// Fails with `NoSpace` if a plan leaves any disk short of space.
 pub(super) fn require_space(shortages: Vec<Shortage>) -> Result<(), NotBegun> {
     if shortages.is_empty() { Ok(()) } else { Err(NotBegun::NoSpace(shortages)) }
 }
@@ -141,8 +152,8 @@ pub async fn check_added_replicas(cluster: &Cluster, changes: &[ReplicaChange]) 
 }
 
 impl ClusterAdmin {
-    /// Starts a rebalance and returns its id, or `None` if the cluster is balanced. A rebalance moves as much as fits
-    /// on the disks, and is rejected if nothing fits.
+    /// Starts a rebalance and returns its id, or `None` if the cluster is already balanced. The rebalance moves as many
+    /// replicas as fit on the disks, and is rejected if none fits.
     ///
     /// # Errors
     /// See [`NotBegun`].
@@ -167,7 +178,7 @@ impl ClusterAdmin {
     /// See [`NotBegun`].
     pub async fn move_partition(&self, topic: &str, index: PartitionIndex, to: Vec<NodeId>) -> Result<u64, NotBegun> {
         await_news(self).await;
-        // A target may have just restarted.
+        // A target node may have just restarted, so wait briefly for its first heartbeat.
         let deadline = Instant::now() + NEWS_TIMEOUT;
         wait_until(deadline, || to.iter().all(|node| self.is_alive(*node))).await;
 
@@ -183,14 +194,15 @@ impl ClusterAdmin {
         self.operations().begin(OperationKind::Move, moves, 0).await
     }
 
-    /// Returns a drained or decommissioned node to service, and gives its leaderships back.
+    /// Returns a drained or decommissioned node to service, and transfers its preferred leaderships back to it.
     ///
     /// # Errors
-    /// The node is in service already, or the controller cannot be reached.
+    /// The node is already in service, or the controller cannot be reached.
     pub async fn restore(&self, node: NodeId) -> Result<(), NotBegun> {
         let had_duty = self.image().duty(node).is_some();
         let restored = self.operations().operate(Operate::Restore(node)).await;
-        // The controller rejects the repeat of a command whose first reply was lost.
+        // If the first reply was lost, the controller rejects the retry although the command succeeded. Ignore the
+        // error if the node has in fact returned to service.
         if !had_duty || self.image().duty(node).is_some() {
             restored?;
         }
@@ -240,7 +252,8 @@ impl Operations {
         }
     }
 
-    /// How much of the log the new replicas of a move hold, if the partition's leader answers.
+    /// Returns how much of the committed log the slowest new replica of a move has copied, in percent of its entries.
+    /// Returns `None` if the partition's leader does not respond.
     pub async fn copied_percent(&self, image: &Image, one: &Move) -> Option<u8> {
         let group = image.any_topic(&one.topic)?.partition(one.index)?.group;
         let quorum = timeout(ANSWER, self.leaders.quorum(group)).await.ok()?.ok()?;
@@ -249,6 +262,7 @@ impl Operations {
         u8::try_from(held * 100 / quorum.committed.max(1)).ok()
     }
 
+    /// Stores a new operation in the controller and returns its id. A random token lets the controller detect a retry.
     pub(super) async fn begin(&self, kind: OperationKind, moves: Vec<Move>, total: u32) -> Result<u64, NotBegun> {
         self.operate(Operate::Start { token: rand::random(), kind, moves, total }).await
     }
@@ -257,7 +271,7 @@ impl Operations {
         Ok(outcome::operation(self.metadata.control(Permit::node(Command::Operate(operate))).await?.outcome)??)
     }
 
-    /// Carries operations out while this node leads the controller, for ever.
+    /// Advances the open operations whenever this node leads the controller. Never returns.
     pub async fn run(self) {
         let mut widen_at = Instant::now();
         loop {
@@ -296,7 +310,8 @@ impl Operations {
         }
     }
 
-    /// Gives the coordinator shards more replicas once there are more nodes. Returns false if they fit on no disk.
+    /// Starts a rebalance that adds replicas to the coordinator shards if the cluster has grown. Returns false if the
+    /// new replicas fit on no disk.
     async fn widen_shards(&self, image: &Image) -> bool {
         let terms = self.metadata.terms(image);
         if image.thin_shards(&terms).is_empty() {
@@ -314,6 +329,8 @@ impl Operations {
         true
     }
 
+    /// Runs one round of an operation: starts the moves that the scheduler selects, transfers the leadership of
+    /// completed moves, and stores the progress.
     async fn advance(
         &self,
         image: &Image,
@@ -344,13 +361,15 @@ impl Operations {
         }
     }
 
-    /// Finishes an operation whose moves are done, with `note`. A decommission continues until its node may stop.
+    /// Finishes an operation whose moves are done. A decommission stays open, and plans more moves if necessary, until
+    /// its node has no replicas and has given up its vote in the controller.
     async fn conclude(&self, operation: &Operation, mut progress: Progress, note: String) -> Result<(), NotBegun> {
         if let OperationKind::Decommission(node) = operation.kind {
             if self.base.image().is_used(node) {
                 match self.plan_decommission(node, false).await {
                     Ok(more) => progress.more = more.moves,
-                    // The figures change all the time, and each new note is a write to the metadata.
+                    // Leave the byte counts out of the note: they change constantly, and each new note is a metadata
+                    // write.
                     Err(NotBegun::NoSpace(_)) => {
                         progress.note = "waiting because the other nodes have too little disk space".to_owned();
                     }
@@ -367,7 +386,7 @@ impl Operations {
         self.finish(operation, note).await
     }
 
-    /// Hands the partitions of finished moves to their preferred leaders, where possible.
+    /// Transfers the partitions of completed moves to their preferred leaders, where possible.
     async fn lead_as_wanted(&self, operation: &Operation, progress: &Progress) {
         let image = self.base.image();
         let preferred = |place: &u32| {
@@ -392,6 +411,7 @@ impl Operations {
         }
     }
 
+    /// Stores an operation's progress in the controller, unless nothing has changed.
     pub(super) async fn record(&self, operation: &Operation, progress: Progress) -> Result<(), NotBegun> {
         let Progress { done, changed, more, handed_over, note, .. } = &progress;
         let counted = handed_over.is_some_and(|count| count != operation.finished);
@@ -408,7 +428,7 @@ impl Operations {
         self.operate(Operate::Steer { id, to, note }).await.map(drop)
     }
 
-    /// Requests changes of replicas. Returns the result of each change.
+    /// Asks the controller to change the target replicas of partitions. Returns the result of each change.
     async fn alter(&self, changes: Vec<ReplicaChange>) -> Result<Vec<Result<(), controller::Error>>, NotBegun> {
         if changes.is_empty() {
             return Ok(Vec::new());
@@ -419,8 +439,8 @@ impl Operations {
         )?)
     }
 
-    /// Stops counting removed initial nodes in the default replication factor. This is a command of its own, which can
-    /// be lost after a removal, so the controller's leader repeats it.
+    /// Stops counting removed initial nodes in the default replication factor. This command is separate from the
+    /// removal and can be lost, so the controller's leader also calls this function periodically.
     pub(super) async fn forget_removed_founders(&self) -> Result<(), NotBegun> {
         let image = self.base.image();
         if image.founders as usize > image.nodes.len() && image.retired.nodes().next().is_some() {
@@ -431,11 +451,12 @@ impl Operations {
 
     /// Ends an operation as cancelled or failed, and reverts the moves that are still copying.
     async fn abort(&self, id: u64, to: OperationState, note: String) -> Result<(), NotBegun> {
-        // An ended operation keeps only its first moves.
+        // Read the moves first, because the controller truncates their list when the operation ends.
         let before = self.base.image().operations.get(&id).cloned();
         let steered = self.operate(Operate::Steer { id, to, note }).await;
         let image = self.base.image();
-        // The controller rejects the repeat of a command whose first reply was lost.
+        // If the first reply was lost, the controller rejects the retry although the command succeeded. Ignore the
+        // error if the operation has in fact reached the requested state.
         let was_open = before.as_ref().is_some_and(|operation| !operation.state.is_end());
         if !was_open || image.operations.get(&id).is_none_or(|operation| operation.state != to) {
             steered?;
@@ -448,7 +469,8 @@ impl Operations {
     }
 }
 
-/// The moves that widen the thin shards. Nodes on which the shards do not fit are avoided like dead nodes.
+/// Plans the moves that add replicas to the coordinator shards with too few. A node without enough disk space is
+/// treated as dead, and the plan is computed again without it.
 fn widening_that_fits(image: &Image, mut terms: Terms, fleet: &Fleet) -> Vec<Move> {
     loop {
         let moves = image.thin_shards(&terms);
@@ -459,7 +481,8 @@ fn widening_that_fits(image: &Image, mut terms: Terms, fleet: &Fleet) -> Vec<Mov
     }
 }
 
-/// A change that applies only if the placement still has the revision that `image` shows.
+/// Builds the replica change for a move. The controller applies it only if the partition's replica assignment has not
+/// changed since `image`.
 fn change(image: &Image, one: &Move, to: Wanted) -> ReplicaChange {
     let partition = image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index));
     let revision = partition.map(|partition| partition.revision);

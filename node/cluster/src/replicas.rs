@@ -1,4 +1,16 @@
-//! Reports about the cluster and this node: nodes, addresses, Raft groups, directories. Only reads.
+//! Reports on this node's replicas, detects replicas that have diverged, and repairs damaged ones.
+//!
+//! Raft assumes that stored data stays intact and that all replicas compute the same state. This component handles the
+//! cases in which those assumptions fail. This file only reads: `LocalReplicas` describes the local Raft groups, their
+//! disk usage and their in-sync replicas, for operators, metrics and other components.
+//!
+//! A replica whose stored data is unreadable gives up its leadership. It is quarantined and rebuilt as soon as the
+//! other replicas can do without it (`repair`, ADR 067).
+//!
+//! Each partition chains a digest over its log, and a replica whose digest differs from its leader's is rebuilt. The
+//! controller and the coordinator shards instead checksum their snapshot, on request and, when they are busy, at fixed
+//! log indexes. Every node compares these checksums (`digests`). A difference is only reported, because a checksum
+//! cannot tell which replica is correct.
 mod digests;
 pub mod repair;
 
@@ -26,7 +38,7 @@ impl LocalReplicas {
         Self { base }
     }
 
-    /// The Raft groups of this node, the controller's first.
+    /// Describes each Raft group that has a replica on this node, starting with the controller.
     pub fn groups(&self) -> Vec<GroupReport> {
         let controller = self.base.router.controller().map(|group| report(&group, "controller".to_owned()));
         let partitions = self.base.router.locals().into_iter().map(|local| report(local.raft(), local.name()));
@@ -79,25 +91,26 @@ impl LocalReplicas {
         closed.map(report).collect()
     }
 
-    /// This node's Raft groups, the controller's first, for observers such as the simulation.
+    /// Returns this node's Raft groups, starting with the controller, for observers such as the simulation.
     pub fn rafts(&self) -> Vec<raft::Group> {
         let partitions = self.base.router.locals();
         self.base.router.controller().into_iter().chain(partitions.iter().map(|local| local.raft().clone())).collect()
     }
 
-    /// The replicas that `image` places on this node, which are not among the `running` and have not failed to open.
+    /// Returns the groups whose replicas are still opening: `image` assigns them to this node, they are not `running`,
+    /// and they have not failed to open.
     pub fn opening(&self, image: &Image, running: &[raft::Group]) -> BTreeSet<GroupId> {
         let running: BTreeSet<GroupId> = running.iter().map(raft::Group::id).collect();
         let placed = image.groups_of_node(self.base.node_id()).map(|(_, _, partition)| partition.group);
         placed.filter(|group| !running.contains(group) && self.base.router.unopened(*group).is_none()).collect()
     }
 
-    /// Bytes of appends admitted and not decided yet.
+    /// Returns the bytes of the appends that this node has admitted and that have not yet committed or failed.
     pub fn admitted_bytes(&self) -> usize {
         self.base.budget.admitted_bytes()
     }
 
-    /// This node's log directory.
+    /// Describes this node's only log directory, for Kafka's DescribeLogDirs.
     pub fn log_dirs(&self) -> Vec<LogDir> {
         let entry = |local: &std::sync::Arc<node_base::router::LocalPartition>| {
             let placement = local.placement();
@@ -136,18 +149,18 @@ impl LocalReplicas {
         i64::try_from(shards.count()).unwrap_or(i64::MAX) + i64::from(controller)
     }
 
-    /// Nodes whose replica of `group` lives and is not in sync: it was not at the end of its leader's log within
-    /// `raft.replica_lag_max`, or it has a large backlog after an absence or an election.
+    /// Returns the live nodes whose replica of `group` is out of sync. Such a replica has not reached the end of its
+    /// leader's log within `raft.replica_lag_max`, or has a large backlog after downtime or an election.
     pub fn behind(&self, group: GroupId) -> BTreeSet<NodeId> {
         self.base.router.behind(group)
     }
 
-    /// Updates the in-sync replicas of the partitions led here.
+    /// Updates the in-sync replicas of the partitions that this node leads.
     pub fn update_in_sync(&self) {
         self.base.router.update_in_sync(self.base.config.raft.replica_lag_max);
     }
 
-    /// Counts the partitions led here with fewer replicas alive and in sync than placed, for the metrics.
+    /// Counts the under-replicated partitions that this node leads: those with a replica that is down or out of sync.
     pub fn count_under_replicated(&self) -> i64 {
         let image = self.base.image();
         let router = &self.base.router;

@@ -1,12 +1,14 @@
-//! What the cluster reports about its nodes, Raft groups and replicas. Plain data.
+//! The plain data types in which the components describe nodes, Raft groups, replicas and readiness. The doc comments
+//! of the types that derive `ToSchema` are published in the OpenAPI document.
 use std::collections::BTreeMap;
 
 use model::ids::{GroupId, NodeId, PartitionIndex};
 
-/// The config under which Kafka's DescribeConfigs gives the node's admin address, to a request for nothing else.
+/// A pseudo config that holds the node's admin address. Kafka's DescribeConfigs returns it only to a request that asks
+/// for no other config.
 pub const ADMIN_ADDRESS_CONFIG: &str = "flotilla.admin.address";
 
-/// Which address of a node is asked for.
+/// Selects one of a node's listeners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerKind {
     Kafka,
@@ -118,14 +120,14 @@ impl NodeReport {
     }
 }
 
-/// Bytes on disk of one local replica.
+/// The disk usage of one local replica, as Kafka's DescribeLogDirs reports it.
 #[derive(Clone, Debug)]
 pub struct DirEntry {
     pub topic: String,
     pub index: PartitionIndex,
-    /// Bytes in the log.
+    /// The size of the replica's log in bytes.
     pub bytes: u64,
-    /// How far this replica is behind the high watermark it knows, in entries.
+    /// The number of Raft entries that the replica knows to be committed, but has not applied yet.
     pub lag: i64,
 }
 
@@ -161,7 +163,7 @@ pub struct PartitionReport {
     pub pinned_by: String,
 }
 
-/// This node's one log directory.
+/// This node's only log directory, as Kafka's DescribeLogDirs reports it.
 #[derive(Clone, Debug)]
 pub struct LogDir {
     /// Path of the data directory.
@@ -170,7 +172,7 @@ pub struct LogDir {
     pub total_bytes: i64,
     /// Free bytes of the volume, -1 if unknown.
     pub usable_bytes: i64,
-    /// Replicas on it.
+    /// The replicas that are stored in this directory.
     pub replicas: Vec<DirEntry>,
 }
 
@@ -179,7 +181,7 @@ pub struct LogDir {
 pub enum AutoCreation {
     /// The topic will exist soon; the client retries.
     Pending,
-    /// Over the rate of the connection or the node: nothing was queued, and the client asks again.
+    /// A rate limit or the limit of waiting topics was reached. Nothing was queued, and the client retries.
     Later,
     /// The controller rejected the name recently, or the node is at its limit of replicas.
     Refused,
@@ -189,7 +191,7 @@ pub enum AutoCreation {
     Forbidden,
 }
 
-/// Whether the node serves.
+/// The result of a node's readiness check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Readiness {
     /// Whether the node can serve.

@@ -1,6 +1,16 @@
-//! The one entry for changes of users, of rules, of the CA and of the switches, whichever door they come through.
-//! Invariants: only an administrator changes security, even in an open cluster. No credential is stored while a
-//! stranger could join as a node and read it.
+//! Changes users, permissions, the certificate authority (CA), and the requirements for TLS and authentication.
+//!
+//! Security can be enabled in a running cluster, so a change must not lock out clients by surprise (ADR 020). Requests
+//! from all protocols pass through `ClusterSecurity`. It authorizes the caller, sends the changes to the controller,
+//! writes the audit log, and waits for all nodes to apply the changes. Before it requires TLS or authentication, it
+//! asks every node for the clients that would be rejected, and fails if there are any, unless the operator forces the
+//! change. `authorization` does the same for missing permissions.
+//!
+//! A node that does not confirm a change does not make the request fail. The result lists it as *lagging*, because it
+//! may still enforce the previous settings.
+//!
+//! Invariants: only an administrator can change security, even while authorization is disabled. No credential is stored
+//! while an unauthenticated machine could join the cluster and read it.
 mod authorization;
 
 use std::collections::BTreeMap;
@@ -25,14 +35,14 @@ pub use authorization::{Decision, MissingPermission};
 
 const SET_A_SECRET: &str = "set cluster.secret on every node first, without cluster.secret_accepted = \"none\"";
 
-/// Why security was not changed.
+/// Why a change of the security settings failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NotSecured {
     #[error(transparent)]
     Access(#[from] access::AccessError),
     #[error(transparent)]
     Refused(#[from] controller::Error),
-    /// Each entry says who would be rejected, or which node cannot tell.
+    /// Each entry names a client that would be rejected, or a node that did not report its clients.
     #[error(
         "this change would reject clients that were connected within the last minute: reconfigure them first, or \
          use --force"
@@ -49,29 +59,29 @@ pub enum NotSecured {
     Tls(#[from] tls::Error),
 }
 
-/// What a cluster can require of its clients.
+/// A requirement that the cluster can impose on its clients: TLS or authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecuritySwitch {
     Tls,
     Login,
 }
 
-/// Where a switch is put.
+/// The requested state of a [`SecuritySwitch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwitchChange {
     Off,
     On,
-    /// On, whoever is rejected by it.
+    /// Enables the requirement even if current clients would be rejected.
     Forced,
-    /// Stays as it is, and fails where `On` would.
+    /// A dry run: changes nothing, but fails if `On` would fail.
     Try,
 }
 
-/// The outcome of some changes.
+/// The outcome of a batch of security changes.
 pub struct Secured {
-    /// One for each change, in their order.
+    /// The result of each change, in the order of the request.
     pub results: Vec<Result<(), controller::Error>>,
-    /// The nodes that have not confirmed the changes, and may still act on what held before.
+    /// The nodes that have not confirmed the changes, and may still enforce the previous settings.
     pub lagging: Vec<NodeId>,
 }
 
@@ -89,10 +99,10 @@ impl ClusterSecurity {
         Self { base, access, metadata, connections }
     }
 
-    /// Makes the changes, each by itself, and waits until the other nodes have them.
+    /// Applies or rejects each change independently, and waits for the other nodes to apply the result.
     ///
     /// # Errors
-    /// None of the changes is made, unless the controller's answer is lost.
+    /// An error means that no change was made, unless the controller's reply was lost.
     pub async fn secure(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Secured, NotSecured> {
         self.may_secure(caller).await?;
         if changes.iter().any(stores_credential) {
@@ -105,12 +115,15 @@ impl ClusterSecurity {
             }
             if let SecurityChange::PutGrant(grant) = change {
                 check_expressions(grant)?;
+
+                // Compiling a grant's regular expressions takes CPU time, so let other tasks run between grants.
                 tokio::task::yield_now().await;
             }
         }
         self.commit_security(caller, changes).await
     }
 
+    /// Commits the changes, audits them and waits for all nodes. This function does not authorize the caller.
     pub(super) async fn commit_security(
         &self,
         caller: &Caller,
@@ -128,29 +141,30 @@ impl ClusterSecurity {
         Ok(Secured { results, lagging })
     }
 
-    /// Makes one change. Returns the nodes that lag.
+    /// Applies one security change, and returns the nodes that have not confirmed it.
     ///
     /// # Errors
-    /// The change is rejected, or the controller's answer is lost.
+    /// The change is rejected, or the controller does not respond.
     pub async fn secure_one(&self, caller: &Caller, change: SecurityChange) -> Result<Vec<NodeId>, NotSecured> {
         self.secure_all(caller, vec![change]).await
     }
 
-    /// Makes the changes, each by itself. Returns the nodes that lag.
+    /// Applies each security change independently, and returns the nodes that have not confirmed the changes.
     ///
     /// # Errors
-    /// The first change that is rejected, or the controller's answer is lost.
+    /// Returns the first rejection, in which case the other changes may have been applied. Also fails if the controller
+    /// does not respond.
     pub async fn secure_all(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Vec<NodeId>, NotSecured> {
         let Secured { results, lagging } = self.secure(caller, changes).await?;
         results.into_iter().collect::<Result<(), _>>()?;
         Ok(lagging)
     }
 
-    /// Copies the users of this node's `amqp.users` that the cluster lacks into it, as operators with every grant.
-    /// Returns their names.
+    /// Copies the users in this node's `amqp.users` setting into the cluster, as operators with all permissions in
+    /// every virtual host. Skips `guest` and existing users, and returns the names of the copied users.
     ///
     /// # Errors
-    /// As [`Self::secure`], or a user is rejected.
+    /// See [`Self::secure`]. Also fails if the controller rejects a user.
     pub async fn adopt_users(&self, caller: &Caller) -> Result<Vec<String>, NotSecured> {
         self.may_secure(caller).await?;
         let mut adopted = Vec::new();
@@ -176,18 +190,18 @@ impl ClusterSecurity {
         Ok(adopted)
     }
 
-    /// Gives the cluster its CA.
+    /// Creates the cluster's first certificate authority.
     ///
     /// # Errors
-    /// As [`Self::secure_one`].
+    /// See [`Self::secure_one`].
     pub async fn make_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, NotSecured> {
         self.secure_one(caller, SecurityChange::FirstAuthority(self.access.new_authority()?)).await
     }
 
-    /// Adds a second CA, or switches to it if there is one.
+    /// Takes the next step of a CA rotation: the first call adds a new CA, and the second call switches to it.
     ///
     /// # Errors
-    /// As [`Self::secure_one`].
+    /// See [`Self::secure_one`].
     pub async fn rotate_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, NotSecured> {
         let change = match &self.base.image().security().next_authority {
             Some(next) => SecurityChange::SwitchAuthority(next.name.clone()),
@@ -196,7 +210,8 @@ impl ClusterSecurity {
         self.secure_one(caller, change).await
     }
 
-    /// Checks that the cluster can require TLS or logins. Returns who would be rejected.
+    /// Checks that all nodes are configured for requiring TLS or authentication. Returns a description of each client
+    /// that would be rejected, and of each node that did not respond.
     pub(super) async fn would_reject(
         &self,
         caller: &Caller,
@@ -211,7 +226,7 @@ impl ClusterSecurity {
                 |node| !node.has_certificate,
                 |nodes| format!("there is no certificate on {nodes}: run `flotilla tls init`, or set tls.certificate"),
             )?,
-            // A lone node without a secret rejects every caller at its peer port instead.
+            // A single node needs no cluster secret, because it can reject all connections to its peer port.
             SecuritySwitch::Login => reject_nodes(
                 &reports,
                 |node| !node.is_peer_port_locked && image.nodes.len() > 1,
@@ -234,10 +249,11 @@ impl ClusterSecurity {
         Ok(refused)
     }
 
-    /// Throws a switch. `On` fails while clients would be rejected.
+    /// Enables or disables the requirement for TLS or authentication. Returns the nodes that have not confirmed it.
     ///
     /// # Errors
-    /// As [`Self::secure_one`]; `WouldRefuse`; or a node has no certificate, or no secret.
+    /// See [`Self::secure_one`]. `On` and `Try` fail with `WouldRefuse` if current clients would be rejected. Enabling
+    /// also fails if a node lacks the certificate or the cluster secret that the requirement needs.
     pub async fn set_switch(
         &self,
         caller: &Caller,
@@ -261,8 +277,10 @@ impl ClusterSecurity {
         self.secure_one(caller, change).await
     }
 
+    /// Checks that `caller` can change security settings.
+    ///
     /// # Errors
-    /// The caller may not change security, or the cluster cannot store it yet.
+    /// The caller is not an administrator, this node is not a member yet, or the storage level is below 4.
     pub async fn may_secure(&self, caller: &Caller) -> Result<(), NotSecured> {
         if !self.access.has_acl_to_alter_cluster(caller) {
             self.access.require(caller, RequiredAccess::ADMINISTER).await?;
@@ -271,9 +289,12 @@ impl ClusterSecurity {
         Ok(self.metadata.require(Level::V4).await.map_err(|too_low| policy(too_low.to_string()))?)
     }
 
+    /// Checks that no node accepts unauthenticated peers from other machines. Such a peer would receive all
+    /// credentials.
     pub async fn check_peer_ports(&self) -> Result<(), controller::Error> {
         let mut reports = self.base.call_each(requests::Security {}).await;
-        // A node that is silent has a secret if this one has, or the two could never have met.
+        // Assume that a node which does not respond has a cluster secret if this node has one. Otherwise the two could
+        // not have joined the same cluster.
         for node in self.base.image().nodes.values() {
             let is_loopback = |host: &str| host.parse::<IpAddr>().map_or(host == "localhost", |ip| ip.is_loopback());
             reports.entry(node.id).or_insert_with(|| NodeSecurity {
@@ -305,7 +326,7 @@ fn stores_credential(change: &SecurityChange) -> bool {
     )
 }
 
-/// Fails if a node is `unfit`. `why` gets their names.
+/// Fails if `unfit` is true for any node. `why` builds the error message from the names of those nodes.
 fn reject_nodes(
     reports: &BTreeMap<NodeId, NodeSecurity>,
     unfit: impl Fn(&NodeSecurity) -> bool,

@@ -1,5 +1,11 @@
-//! The cluster's own settings: what each broker key is, who set it, and the changes that were made, for operators.
-//! Kafka's config APIs describe and change the same.
+//! Lists and changes dynamic configs and client quotas.
+//!
+//! Configs are stored in the controller, for the cluster, a node, a topic or a group. The operator's tools use this
+//! component, and Kafka's config APIs read and change the same values. Reads use this node's metadata image. A change
+//! is first normalized (`intake`), then authorized and sent to the controller, which validates the values. If one key
+//! is rejected, none of the request's keys change. After a timeout, the change may still have been made.
+//!
+//! Quotas (`quotas`) are stored in the controller too, but each quota change succeeds or fails independently.
 mod intake;
 mod quotas;
 
@@ -75,7 +81,7 @@ pub struct SettingChanged {
 /// Why a change of settings, features or topics failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NotSet {
-    /// The controller rejects.
+    /// The request is invalid, or the controller has rejected it.
     #[error(transparent)]
     Refused(#[from] controller::Error),
     #[error("the controller did not respond: {0}")]
@@ -97,7 +103,7 @@ impl ClusterSettings {
         Self { base, access, metadata }
     }
 
-    /// Every broker key, by name.
+    /// Lists every broker config with its cluster-wide value and its per-node overrides.
     pub fn list(&self) -> Vec<Setting> {
         let image = self.base.image();
         let described = image.configs().describe_broker(None, &Configs::new());
@@ -122,7 +128,7 @@ impl ClusterSettings {
             .collect()
     }
 
-    /// The changes that are remembered, of topics too; the latest first.
+    /// Returns the recent config changes that the controller retains, including those of topics, newest first.
     pub fn changes(&self) -> Vec<SettingChanged> {
         let report = |change: &controller::ConfigChange| SettingChanged {
             at_ms: change.at_ms,
@@ -134,19 +140,19 @@ impl ClusterSettings {
         self.base.image().settings.changes.iter().rev().map(report).collect()
     }
 
-    /// Changes settings, and returns those whose value differs from before.
+    /// Changes broker configs for the cluster or for one node, and returns the configs whose value has changed.
     ///
     /// # Errors
-    /// A key or a value is rejected, or the controller cannot be reached.
+    /// The caller lacks permission, a key or a value is rejected, or the controller cannot be reached.
     pub async fn change(&self, caller: &Caller, change: SettingsChange) -> Result<Vec<SettingChanged>, NotSet> {
         let resource = change.node.map_or(ConfigResource::Cluster, |node| ConfigResource::Node(NodeId(node)));
         self.change_configs(caller, resource, change.set, change.unset, change.dry_run).await
     }
 
-    /// Changes the configs of any resource, and returns those whose value differs from before.
+    /// Changes the configs of any resource, and returns the configs whose value has changed.
     ///
     /// # Errors
-    /// As [`Self::change`].
+    /// See [`Self::change`].
     pub async fn change_configs(
         &self,
         caller: &Caller,
@@ -167,13 +173,15 @@ impl ClusterSettings {
         let mut ops = Vec::new();
         for op in set.chain(unset) {
             let op = intake.op(&resource, op)?;
-            // Kafka's protocol takes any name for a broker. A name that a person types and no table has is a typo.
+            // Kafka's protocol accepts any broker config name. Here a person typed the name, so an unknown one is
+            // rejected as a typo, unless it is already stored.
             if resource.is_broker() && resource.key(&op.key).is_none() && !before.contains_key(&op.key) {
                 let message = unknown_setting(&op.key);
                 return Err(NotSet::Refused(controller::Error { code: Code::InvalidConfig, message }));
             }
             ops.push(op);
         }
+
         let changed: Vec<_> = ops.iter().filter(|op| before.get(&op.key) != op.value.as_ref()).cloned().collect();
         let changes = vec![IncrementalChange { resource: resource.clone(), ops }];
         let command = IncrementalAlterConfigs { changes, validate_only: dry_run };

@@ -1,4 +1,11 @@
-//! Creates and deletes one topic for an operator.
+//! Creates and deletes topics, either on an operator's request or automatically on first use.
+//!
+//! For an explicit request, `Topics` normalizes the topic's configs, authorizes the caller, and sends the command to
+//! the controller within the caller's mutation quota. It then waits briefly until all live nodes know the change, so
+//! that the client can use the topic through any node. A rejection or a timeout is returned to the caller; after a
+//! timeout, the change may still have been made.
+//!
+//! Automatic creation (`auto_create`) runs in the background, and relies on the client to retry.
 
 mod auto_create;
 
@@ -32,7 +39,8 @@ impl Topics {
         Self { base, access, metadata, settings, pending: Arc::new(PendingTopics::new()) }
     }
 
-    /// With `dry_run` the controller only checks the topic and fills in its defaults.
+    /// Creates a topic. With `dry_run`, the controller only validates the topic and reports the defaults that it would
+    /// use.
     pub async fn create(&self, caller: &Caller, mut topic: NewTopic, dry_run: bool) -> Result<CreatedTopic, NotSet> {
         let intake = self.settings.config_intake().await;
         let resource = ConfigResource::Topic(topic.name.clone());

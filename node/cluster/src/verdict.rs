@@ -1,12 +1,15 @@
-//! Judges this node by its progress. Heartbeats only show that a process runs: they still arrive from a node whose disk
-//! hangs, whose peer port is blocked, or whose links drop large packets (ADR 039).
+//! Decides whether this node is healthy, slow or has failed. That decision is the node's *verdict* (ADR 039).
 //!
-//! The node measures how long it waits for its CPU and its disk (`delays`), and probes its links (`probes`). In each
-//! *round*, twice a second, it combines these measurements with the reports of the other nodes (`survey`) and decides
-//! its verdict (`rules`). Readiness, health, `can-stop` and the client listeners read that verdict from the router.
+//! Heartbeats only show that a process runs. They still arrive from a node whose disk hangs, whose peer port is
+//! blocked, or whose links drop large packets. Each node therefore measures how long it waits for its CPU and its disk
+//! (`delays`), and probes its links (`probes`). In each *round*, twice a second, it combines these measurements with
+//! the reports of the other nodes (`survey`) and decides its verdict (`rules`). Readiness, health, `can-stop` and the
+//! client listeners read that verdict from the router.
 //!
 //! A node that has failed resigns its leaderships here. A node that is only slow transfers them like a drained node
-//! (`cluster::keep`). Either happens only if a better leader exists. A verdict never affects what Raft commits.
+//! (`leadership::balancing`). Either happens only if a better leader exists. A failed node that can serve no replicated
+//! log goes *out of service*, and can disconnect its clients so that they move to another node (`outage`). A verdict
+//! never affects what Raft commits.
 mod delays;
 mod outage;
 mod probes;
@@ -31,11 +34,13 @@ use self::survey::Survey;
 
 pub use outage::{Outage, OutageWatch, is_withdrawn};
 
-/// The rules count rounds instead of seconds, so that the time for which this process was suspended proves nothing.
+/// The length of a round. The rules count rounds instead of seconds, so that the time for which this process was
+/// suspended is not mistaken for a lasting fault.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Limits the elections that a failed node with thousands of leaderships starts at once.
 const RESIGNATIONS_PER_ROUND: usize = 256;
 
+/// The background task that measures this node's progress and publishes its verdict.
 pub struct Judge<'a> {
     base: &'a Base,
     groups: raft::RaftGroups,
@@ -49,7 +54,7 @@ impl<'a> Judge<'a> {
         Self { base, groups, delays: Delays::default(), probes: Probes::default(), rules: Rules::default() }
     }
 
-    /// Never returns.
+    /// Samples the delays continuously, and updates the verdict after each round. Never returns.
     pub async fn run(mut self, on_failure: OnFailure) {
         loop {
             let round_ends = Instant::now() + ROUND_INTERVAL;
@@ -62,6 +67,7 @@ impl<'a> Judge<'a> {
         }
     }
 
+    /// Decides and publishes this round's verdict, and resigns the leaderships that this node cannot serve.
     fn judge(&mut self, on_failure: OnFailure) {
         let router = &self.base.router;
         let own = ProgressReport {
@@ -75,7 +81,7 @@ impl<'a> Judge<'a> {
         let observation = Observation {
             is_disk_hung: self.delays.is_disk_hung(),
             heartbeats_reach_majority: survey.has_majority(|node| router.reaches(node)),
-            // A node with working links to a majority does not have to look at each of its logs.
+            // A node with working links to a majority skips the expensive check of every log.
             logs_work: survey.is_linked_to_majority() || self.logs_work(&survey),
         };
         let mut verdict = self.rules.decide(&survey, observation);
@@ -91,7 +97,8 @@ impl<'a> Judge<'a> {
         let image = self.base.image();
         let mut survey = Survey { me, nodes: [me].into(), reports: [(me, own)].into() };
         for node in image.nodes.keys().copied().filter(|node| *node != me) {
-            // A decommissioned node may be stopped long before it is removed.
+            // A decommissioned node may be stopped long before it is removed, and must not count toward the majority
+            // then.
             if image.duty(node) != Some(Duty::Leaving) || self.base.is_alive(node) {
                 survey.nodes.insert(node);
             }
@@ -107,8 +114,8 @@ impl<'a> Judge<'a> {
         let router = &self.base.router;
         let has_better_nodes = survey.has_healthy_majority();
         let works = |group: GroupId, voters: &[NodeId]| {
-            // A node with a blocked peer port gets no heartbeats, so `Base::leader` reports no leader at all. The node
-            // still commits over its own connections, which counts if its clients have no better node.
+            // A node with a blocked peer port receives no heartbeats, so `Base::leader` reports no leader at all. The
+            // node can still commit over its outgoing connections, which counts as working if no healthier nodes exist.
             let leader = if has_better_nodes { self.base.leader(group).node } else { router.leader(group).node };
             let Some(leader) = leader else { return false };
             let has_quorum = leader != survey.me || router.raft(group).is_some_and(|raft| raft.status_now().leads());
@@ -127,7 +134,8 @@ impl<'a> Judge<'a> {
     /// Gives up all leaderships if this node has failed, and otherwise those in which failing links prevent commits.
     fn resign(&self, survey: &Survey, verdict: Verdict) {
         let router = &self.base.router;
-        // An isolated leader need not resign: the other nodes elect a successor, or it can stay if they were down.
+        // An isolated leader need not resign. Either the other nodes elect a successor themselves, or they are down,
+        // and this node can continue as the leader when they return.
         let has_failed = verdict.has_failed() && verdict.fault != Some(NodeFault::Isolated);
         if !has_failed && !self.rules.failing_links().iter().any(|link| link.contains(&survey.me)) {
             return;

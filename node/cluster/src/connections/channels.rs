@@ -1,5 +1,5 @@
-//! The AMQP channels of a connection as operators see them. Each channel keeps its own entry up to date, so a look
-//! never waits for a channel that is blocked. Invariant: a channel is listed as long as its [`ListedChannel`] lives.
+//! Lists the AMQP channels of a connection for operators. Each channel keeps its own entry up to date, so a listing
+//! never waits for a blocked channel. A channel is listed until its [`ListedChannel`] is dropped.
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 #[derive(Default)]
 pub(super) struct ChannelList(BTreeMap<u16, Weak<Mutex<ChannelReport>>>);
 
-/// A channel's own entry.
+/// The handle through which an AMQP channel updates its entry in the operator's list.
 #[derive(Default)]
 pub struct ListedChannel(Arc<Mutex<ChannelReport>>);
 
@@ -33,7 +33,7 @@ impl ChannelList {
         self.0.values().filter(|channel| channel.strong_count() > 0).count()
     }
 
-    /// All channels, or only those that consume from `queue` with only these consumers.
+    /// Reports all channels. With `queue`, reports only the consumers of that queue, and the channels that have any.
     pub(super) fn reports(&self, queue: Option<GroupId>) -> Vec<ChannelReport> {
         let mut reports = Vec::new();
         for listed in self.0.values().filter_map(Weak::upgrade).map(ListedChannel) {

@@ -1,5 +1,5 @@
-//! The client connections of all nodes: gathered from their registers, and closed through any node.
-//! Invariant: a list says which nodes' connections it lacks.
+//! Lists and closes the client connections of the whole cluster, by sending a request to every node. A node that does
+//! not respond does not make a listing fail: `Gathered` carries a warning that names it.
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
@@ -26,6 +26,7 @@ impl ClusterAdmin {
     }
 }
 
+/// The AMQP connections that cannot publish because of a disk alarm or a disk quota.
 pub struct BlockedConnections {
     pub names: BTreeSet<String>,
     /// A disk alarm is active, so any other connection is blocked as soon as it publishes.
@@ -33,7 +34,7 @@ pub struct BlockedConnections {
 }
 
 impl Connections {
-    /// The connections of all nodes, by name.
+    /// Lists the connections of all nodes, sorted by name, with a warning about the nodes that do not respond.
     pub async fn gather_clients(&self, scope: ClientScope) -> Gathered<ClientReport> {
         let nodes: Vec<NodeId> =
             self.base.image().nodes.keys().copied().filter(|node| self.base.is_alive(*node)).collect();
@@ -53,12 +54,12 @@ impl Connections {
         Gathered { rows, lacks }
     }
 
-    /// The AMQP connections of all nodes that answer, by name.
+    /// Lists the AMQP connections of all nodes that respond, sorted by name.
     pub async fn list_amqp(&self) -> Vec<ConnectionReport> {
         self.gather_amqp().await.rows
     }
 
-    /// Like [`Self::list_amqp`], and names the nodes that do not answer.
+    /// Like [`Self::list_amqp`], but also names the nodes that do not respond.
     pub async fn gather_amqp(&self) -> Gathered<ConnectionReport> {
         let by_node = self.base.call_each(requests::Connections {}).await;
         let lacks = self.missing_nodes_warning(|node| by_node.contains_key(&node));
@@ -78,7 +79,7 @@ impl Connections {
         Some(BlockedConnections { names, is_alarm })
     }
 
-    /// Says whose clients are missing from a list, unless all nodes have answered.
+    /// Returns a warning that names the nodes whose clients are missing from a list, or `None` if all nodes responded.
     pub fn missing_nodes_warning(&self, has_answered: impl Fn(NodeId) -> bool) -> Option<String> {
         let image = self.base.image();
         let silent: Vec<_> = image.nodes.keys().filter(|node| !has_answered(**node)).map(NodeId::to_string).collect();

@@ -1,5 +1,5 @@
-//! Adds what one connection moves to the metrics of its user, in steps, so that no request touches those.
-//! Invariant: each byte and each wait is added once; the last step is the connection's end.
+//! Adds a connection's traffic and throttle time to its user's metrics periodically, so that requests never touch the
+//! shared counters. Each byte and each delay is added exactly once; the remainder is added when the connection ends.
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::access::Throttle;
 pub(super) struct UserMetrics {
     meter: Arc<ByteMeter>,
     throttle: Throttle,
-    /// `None` until the first login, whose user also gets what came before it.
+    /// The counters of the connection's user, or `None` before the first login. Earlier traffic counts for the first
+    /// user.
     user: Option<UserCounters>,
     added: Totals,
 }
@@ -34,6 +35,7 @@ impl UserMetrics {
         self.user = Some(user);
     }
 
+    /// Adds the traffic and throttle time since the previous call to the user's counters.
     pub(super) fn add_new(&mut self) {
         let Some(user) = &self.user else { return };
         let now = Totals {

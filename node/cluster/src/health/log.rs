@@ -1,5 +1,6 @@
-//! The lines of the log that tell an operator how the node is: what it waits for, which nodes are down, why it takes no
-//! writes. A condition that lasts is repeated once a minute. Only reads.
+//! Logs this node's condition for operators: why it is not ready yet, which nodes are down, whether the controller has
+//! a quorum, which topics have only two replicas, and why queues reject messages. The warnings about readiness and
+//! about a lost quorum are repeated once a minute.
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::metadata::two_replicas::{RAISE_REPLICAS, two_replicas_warning};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Health {
-    /// Runs until the node stops.
+    /// Checks this node's condition once a second and logs the changes. Runs until the node stops.
     pub async fn log_health(self) {
         let waits = LogLimit::default();
         let mut down = BTreeSet::new();
@@ -28,8 +29,10 @@ impl Health {
             if self.base.is_stopping() {
                 continue;
             }
-            // Readiness looks at every replica, which an idle node should not pay for each second.
+            // A readiness check visits every replica, which is too costly to repeat each second once the node is ready.
             was_ready = was_ready || self.log_readiness(&waits);
+
+            // This call records when the controller last had a leader, which later readiness checks need.
             let _noted = self.controller_fault();
             self.log_nodes(&mut down);
             self.log_majority(&down, &mut minority);
@@ -40,7 +43,7 @@ impl Health {
         }
     }
 
-    /// Warns of the topics with two replicas that are not `known`, and returns all such topics.
+    /// Warns about the topics with two replicas that are not in `known`, and returns all topics with two replicas.
     fn log_two_replicas(&self, known: BTreeSet<String>) -> BTreeSet<String> {
         let all = self.metadata.topics_with_replicas(2);
         let new: Vec<String> = all.iter().filter(|topic| !known.contains(*topic)).cloned().collect();
@@ -50,7 +53,7 @@ impl Health {
         all.into_iter().collect()
     }
 
-    /// Logs that a queue did not take a publisher's message.
+    /// Logs, at a limited rate, that a queue has rejected a publisher's message.
     pub fn log_nack(&self, why: &dyn Display) {
         if let Some(messages) = self.nacks.count(&why.to_string()) {
             tracing::warn!(%why, messages, "a queue is rejecting messages: publishers with confirms get basic.nack");
@@ -87,7 +90,8 @@ impl Health {
         }
     }
 
-    /// `minority` is set while this node reaches no majority of the controller's voters, and one of them is `down`.
+    /// Logs the loss and the return of the controller quorum. `minority` limits the rate of the warning, and is set
+    /// while this node reaches no majority of the voters and at least one missing voter is in `down`.
     fn log_majority(&self, down: &BTreeSet<NodeId>, minority: &mut Option<LogLimit>) {
         let missing = self.missing_majority().filter(|missing| missing.iter().any(|node| down.contains(node)));
         let missing: Vec<u32> = missing.iter().flatten().map(|node| node.0).collect();

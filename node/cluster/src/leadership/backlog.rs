@@ -1,8 +1,8 @@
 //! Measures whether replicas have a backlog, before a node stops or a leadership moves.
 //!
-//! The in-sync replicas cannot answer that question: they may lag for `raft.replica_lag_max`, and are updated only
-//! periodically. The distance to the leader cannot either, because every follower is behind under load. Instead, a
-//! replica must reach within a short time the commit index that its leader had when the measurement began.
+//! The set of in-sync replicas is too imprecise for this: its members may lag for `raft.replica_lag_max`, and it is
+//! updated only periodically. The distance to the leader is no better, because every follower is behind under load.
+//! Instead, a replica must reach within a short time the commit index that its leader had when the measurement began.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -15,17 +15,18 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How long the replicas that remain after a stop may take to reach the commit index.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for the target of a leadership transfer.
+/// How long the target of a leadership transfer may take to reach the commit index.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time limit of a whole measurement, in case leaders do not respond.
 const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUESTS_IN_FLIGHT: usize = 512;
 
-/// For each node, the nodes to which its link is cut.
+/// For each node, the running nodes that it cannot reach.
 pub(crate) type CutLinks = BTreeMap<NodeId, Vec<NodeId>>;
 
-/// The largest subset of `nodes` that one of them could lead. Followers need no links to each other.
+/// Returns the largest subset of `nodes` that one of them can reach, and could therefore lead. Followers need no links
+/// to each other.
 pub(crate) fn connected(nodes: &BTreeSet<NodeId>, cuts: &CutLinks) -> BTreeSet<NodeId> {
     let reached_by = |leader: &NodeId| -> BTreeSet<NodeId> {
         nodes.iter().copied().filter(|node| cuts.get(leader).is_none_or(|cut| !cut.contains(node))).collect()
@@ -37,12 +38,13 @@ pub(crate) fn has_majority(piece: &Piece) -> bool {
     piece.well.len() > piece.replicas.len() / 2
 }
 
-/// The measurement of one Raft group. It reduces `Piece::well` to the replicas that are known to have no backlog.
+/// The backlog measurement of one Raft group. It reduces the partition's healthy replicas (`Piece::well`) to those that
+/// are known to have no backlog.
 pub(crate) struct Measurement<'a> {
     group: GroupId,
     piece: &'a mut Piece,
     candidates: BTreeSet<NodeId>,
-    /// The commit index in the leader's first response.
+    /// The index that the replicas must reach: the commit index in the leader's first response.
     goal: Option<u64>,
 }
 
@@ -61,7 +63,7 @@ impl<'a> Measurement<'a> {
     }
 }
 
-/// Polls the leaders until a majority of each group has caught up, or the time is over.
+/// Polls the leaders until a majority of each group has caught up, or the measurement times out.
 pub(crate) async fn measure<F, E>(mut pending: Vec<Measurement<'_>>, cuts: &CutLinks, ask: impl Fn(GroupId) -> F)
 where
     F: Future<Output = Result<Quorum, E>>,

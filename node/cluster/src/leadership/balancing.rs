@@ -1,6 +1,9 @@
-//! Moves leaderships automatically. A node that is drained, slow or cut off from another node transfers them to fitter
-//! nodes, and a preferred leader gets its partitions back (Kafka's `auto.leader.rebalance.enable`). At most `AT_ONCE`
-//! transfers run at a time, each of which pauses its partition for some milliseconds.
+//! Moves leaderships automatically.
+//!
+//! A node that is drained, slow or disconnected from another node transfers its leaderships to healthier nodes. A
+//! healthy node periodically returns partitions to their preferred leaders (Kafka's `auto.leader.rebalance.enable`).
+//! Each transfer pauses its partition for some milliseconds, so only a few run at a time. A failed transfer is retried
+//! by a later check.
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -14,11 +17,11 @@ use super::{Leaders, TransferError};
 
 /// How often a node checks whether it should keep its leaderships.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Transfers at a time.
+/// The maximum number of concurrent leadership transfers in one batch.
 const AT_ONCE: usize = 16;
 /// The time limit of one transfer. The target may have died, and the next attempt can choose another.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// An undrain answers after this time at the latest; the periodic check hands over the rest.
+/// How long an undrain waits for leaderships to return to the node. The periodic check transfers the rest.
 const GIVE_BACK: Duration = Duration::from_secs(15);
 
 /// How well a node can lead, from best to worst.
@@ -33,7 +36,7 @@ enum Fitness {
 }
 
 impl Leaders {
-    /// Keeps leaderships where they belong, for ever.
+    /// Periodically transfers the leaderships that another node should have. Never returns.
     pub async fn run(self) {
         let every = self.base.config.raft.leader_balance_check;
         let mut balanced_at = Instant::now();
@@ -49,13 +52,13 @@ impl Leaders {
                     balanced_at = Instant::now();
                     self.hand_over(self.preferences(&image)).await;
                 }
-                // A failed node cannot count on an orderly transfer, so `judge` makes it resign.
+                // A failed node cannot rely on an orderly transfer, so the `verdict` component makes it resign.
                 Fitness::Fit | Fitness::Unable => {}
             }
         }
     }
 
-    /// Hands leaderships over to these nodes, as far as that succeeds.
+    /// Tries once to transfer each Raft group to the given node. Failures are only logged.
     pub(crate) async fn hand_over(&self, wanted: impl IntoIterator<Item = (GroupId, NodeId)>) {
         let transfers = wanted.into_iter().map(async |(group, to)| {
             let moved = timeout(TRANSFER_TIMEOUT, self.transfer_group_waiting(group, to, Instant::now())).await;
@@ -67,7 +70,7 @@ impl Leaders {
         futures::stream::iter(transfers).buffer_unordered(AT_ONCE).collect::<()>().await;
     }
 
-    /// The partitions led here, with their placements.
+    /// Returns the partitions that this node leads.
     fn led_here<'a>(&self, image: &'a Image) -> impl Iterator<Item = &'a Partition> {
         let leads = |group| self.base.router.local(group).is_some_and(|local| local.role().leads);
         let partitions = image.groups_of_node(self.base.node_id()).map(|(_, _, partition)| partition);
@@ -90,8 +93,8 @@ impl Leaders {
         }
     }
 
-    /// The fittest in-sync voter, if it is fitter than this node. The group id spreads the groups over equally fit
-    /// nodes.
+    /// Chooses the healthiest in-sync voter as the next leader, provided that it is healthier than this node. The group
+    /// id breaks ties, which spreads the groups over equally healthy nodes.
     fn successor(&self, image: &Image, group: GroupId, voters: impl Iterator<Item = ReplicaId>) -> Option<NodeId> {
         let own = self.fitness(image, self.base.node_id());
         let behind = self.replicas.behind(group);
@@ -108,7 +111,7 @@ impl Leaders {
         able.into_iter().min_by_key(|node| self.fitness(image, *node))
     }
 
-    /// A successor for each partition led here.
+    /// Chooses a new leader for each partition that this node leads, and omits the partitions that have no better one.
     fn successions(&self, image: &Image) -> Vec<(GroupId, NodeId)> {
         let succession = |partition: &Partition| {
             Some((partition.group, self.successor(image, partition.group, partition.wanted())?))
@@ -122,13 +125,13 @@ impl Leaders {
         status.is_leader.then_some((GroupId::CONTROLLER, successor))
     }
 
-    /// The partitions led here whose preferred leader could take over.
+    /// Returns the partitions that this node leads although their preferred leader could take over.
     fn preferences(&self, image: &Image) -> Vec<(GroupId, NodeId)> {
         let preferred = |partition: &Partition| Some((partition.group, self.better_leader(image, partition)?));
         self.led_here(image).filter_map(preferred).collect()
     }
 
-    /// The preferred leader of a partition, if it could lead and another node does.
+    /// Returns the partition's preferred leader if it is healthy and in sync, but another node is the leader.
     pub(crate) fn better_leader(&self, image: &Image, partition: &Partition) -> Option<NodeId> {
         let node = partition.wanted().next()?.node();
         let leader = self.base.router.leader(partition.group).node?;
@@ -137,7 +140,7 @@ impl Leaders {
         (node != leader && may_lead()).then_some(node)
     }
 
-    /// Hands `node` the partitions that prefer it, as far as that succeeds within `GIVE_BACK`.
+    /// Transfers to `node` the partitions whose preferred leader it is. Gives up after `GIVE_BACK`.
     pub(crate) async fn give_back(&self, node: NodeId) {
         let image = self.base.image();
         let mut wanted = Vec::new();
@@ -147,7 +150,7 @@ impl Leaders {
             }
         }
         let handing = async {
-            // Wait for the node's image: a node that still believes it is drained would pass the leaderships on.
+            // The node must first learn that it is back in service, or it would transfer the leaderships away again.
             if !wanted.is_empty() && self.base.call_node(node, AwaitImage { version: image.version }).await.is_ok() {
                 self.hand_over(wanted).await;
             }

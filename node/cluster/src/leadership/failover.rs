@@ -1,7 +1,12 @@
-//! Fast failover and graceful shutdown for all Raft groups of the node. Never decides an election.
-//! When a node's heartbeats stop, one live voter per group, chosen alike on all nodes, campaigns before Raft's timeout.
-//! If the node's process has ended, its leases are not awaited (docs/adr/015).
-//! A node that stops transfers its leaderships first.
+//! Shortens the time without a leader when a node dies or shuts down.
+//!
+//! Raft's election timeout is slow, and several candidates can split the vote. When a node's heartbeats stop, the
+//! surviving voters of each group that it led therefore campaign early, one after another, in an order that all nodes
+//! compute alike. If the node's process is known to have ended, they do not wait for its leader leases to expire (ADR
+//! 015). This module only starts elections: Raft decides them, and its own timeout remains as the fallback.
+//!
+//! A node that shuts down cleanly transfers its leaderships first. After a clean shutdown of the whole cluster, each
+//! partition's previous leader campaigns first (ADR 013).
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How often groups are checked for dead leaders.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The least time between two campaigns of one group. Voters reject until the dead leader's lease expires.
+/// The minimum time between two campaigns in one group. Voters reject a candidate until the dead leader's lease
+/// expires.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the lease of a silent leader may outlast the moment at which its node counts as dead. No candidate gets
 /// votes during that time.
@@ -28,11 +34,13 @@ const CAMPAIGNS_PER_CHECK: usize = 128;
 /// the result take three to four round trips of up to 250 ms, and several fsyncs.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Campaigns in groups whose leader is dead. Never returns.
+/// Starts elections in the Raft groups whose leader is dead. Never returns.
 pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
     let mut orphans: BTreeMap<GroupId, Orphan> = BTreeMap::new();
     loop {
         sleep(CHECK_INTERVAL).await;
+
+        // A peer port that rejects connections is evidence that the node's process has ended.
         peers.rejections().into_iter().for_each(|(node, at)| router.refused(node, at));
         if !router.has_dead() {
             orphans.clear();
@@ -75,14 +83,16 @@ struct Orphan {
 }
 
 impl Orphan {
+    /// Returns the number of the current turn, which selects the candidate. Turns advance once the lease has expired.
     fn turn(&self) -> usize {
         (self.votes_from.elapsed().as_millis() / TURN.as_millis()) as usize
     }
 }
 
-/// Hands every leadership of this node to a living voter, as far as that succeeds in time.
+/// Transfers every leadership of this node to a live voter before a shutdown. Gives up after a timeout.
 pub async fn leave(router: &Router) {
-    // A leader without a successor prepares too, because the next leader may be this node after its restart.
+    // Prepare every partition for a planned transfer, even one without a successor, because its next leader may be this
+    // node after the restart.
     let mut led = router.locals();
     led.retain(|local| local.role().leads);
     join_all(led.iter().map(|local| local.transfers().plan())).await.into_iter().for_each(PlannedTransfer::keep);
@@ -107,8 +117,8 @@ fn rafts(router: &Router) -> Vec<raft::Group> {
     router.controller().into_iter().chain(partitions).collect()
 }
 
-/// The best follower to take over from this node. A backlog counts more than a slow node or a cut link, because the
-/// group accepts no writes until the successor has the whole log.
+/// Chooses the best follower to take over from this node. A backlog is worse than a slow node or a broken link, because
+/// the group accepts no writes until the successor has the whole log.
 fn successor(
     router: &Router,
     group: GroupId,

@@ -1,4 +1,5 @@
-//! This node's answers to questions about its replicas and its image.
+//! Handles two requests that other nodes send to a Raft group's leader: to transfer the leadership, and to report the
+//! replication progress of the group's members.
 use std::time::Duration;
 
 use futures::future::OptionFuture;
@@ -16,6 +17,8 @@ impl Leaders {
         if backlog::delays_transfer(&raft, to).await {
             return Err(RemoteError::failed(format!("the replica on node {to} is still catching up")));
         }
+
+        // The guard marks the transfer as planned until this function returns, which hides it from clients (ADR 069).
         let local = self.base.router.local(group).filter(|local| local.role().is_leader);
         let _planned = OptionFuture::from(local.as_ref().map(|local| local.transfers().plan())).await;
         raft.transfer_leader(to).await.map_err(RemoteError::failed)
@@ -27,7 +30,8 @@ impl Leaders {
     }
 }
 
-/// What the replica on `me` knows of the members of its group, if it leads.
+/// Returns the members of a Raft group and their replication progress, or `None` if the local replica is not the
+/// leader.
 fn members(raft: &raft::Group, me: NodeId) -> Option<Quorum> {
     let metrics = raft.metrics();
     let status = &metrics.status;

@@ -1,7 +1,16 @@
-//! How a node becomes a member of a cluster: as one of the expected founders, or by joining later.
-//! Owns the roster, the record of that decision, which is on disk before another node learns of it.
-//! Invariants: a directory takes part in one founding only; a node whose id is registered with another directory starts
-//! no Raft group. Never erases a directory; `Membership` says what the node waits for or why it is rejected.
+//! Makes this node a member of a cluster, either as one of its initial nodes or by joining later.
+//!
+//! There is no Raft group yet that could agree on the first members, so the nodes use a small protocol of their own. A
+//! node with an empty data directory probes its seeds (`seek`), and responds to the probes of other nodes (`answer`).
+//! If a seed already belongs to a cluster, the node asks to join, and the seed registers it with the controller
+//! (`admission`). Otherwise, the `bootstrap_expect` initial nodes, called *founders* in the code, wait until they all
+//! see each other. The one with the lowest id then creates the cluster and notifies the others.
+//!
+//! The result is stored in the *roster* (`roster`) before any other node learns of it, so a node may crash at any
+//! point. A node that has to wait or is rejected publishes the reason as its `Membership`, and retries.
+//!
+//! Invariants: a data directory bootstraps at most one cluster, and is never erased here. A node whose id is registered
+//! with another data directory starts no Raft group.
 mod admission;
 mod answer;
 #[cfg(test)]
@@ -27,7 +36,7 @@ use crate::Cluster;
 
 pub use roster::{ControllerStart, Roster};
 
-/// Why this node does not found, join or let join.
+/// Why this node cannot bootstrap a cluster, join one, or admit another node.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("node {0} is configured for another cluster")]
@@ -36,13 +45,13 @@ pub enum Error {
     NotFounder(NodeId),
     #[error("node {node} already belongs to cluster {cluster}")]
     AlreadyMember { node: NodeId, cluster: String },
-    /// The joining node tries again.
+    /// This condition is temporary, and the joining node retries.
     #[error("this node does not belong to a cluster yet")]
     NoCluster,
-    /// The request names another node or directory than the sender's.
+    /// The join request names a different node id or data directory than the connection's handshake.
     #[error("the join request does not match the node id or data directory of its sender")]
     NotItself,
-    /// The joining node tries again.
+    /// This condition is temporary, and the joining node retries.
     #[error("the registration of the joining node has not been replicated to this node yet")]
     NotRegistered,
     #[error(transparent)]
@@ -60,10 +69,10 @@ pub struct Ports {
     pub amqp: Option<u16>,
 }
 
-/// Founds or joins a cluster for one node.
+/// Bootstraps or joins a cluster for this node, and responds to other nodes that do the same.
 pub struct Bootstrap {
     config: Config,
-    /// The further listeners by their names, with the ports that are bound.
+    /// The optional listeners by name, with the ports that they are actually bound to.
     optional: BTreeMap<String, Listener>,
     ports: Ports,
     peers: Arc<Peers>,
@@ -77,14 +86,14 @@ pub struct Bootstrap {
 #[derive(Default)]
 struct State {
     roster: Option<Roster>,
-    /// The other nodes that answered the last round of probes.
+    /// The other nodes that responded to the latest round of probes.
     sees: BTreeMap<NodeId, Seen>,
     /// The local address of this node's connections to its seeds. Used if the listener is bound to all addresses.
     my_ip: Option<IpAddr>,
 }
 
 impl Bootstrap {
-    /// Reads the roster, if the directory has one.
+    /// Creates the bootstrap state, and loads the roster if the data directory already belongs to a cluster.
     ///
     /// # Errors
     /// The storage engine fails.
@@ -111,7 +120,7 @@ impl Bootstrap {
         Ok(bootstrap)
     }
 
-    /// Puts this node's peer address into its hellos, once the address is known.
+    /// Announces this node's peer address in future connection handshakes, unless that address is still unknown.
     fn tell_address(&self) {
         let is_unknown = self.peer_endpoint().0.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
         if !is_unknown {
@@ -128,14 +137,15 @@ impl Bootstrap {
         self.peers.directory()
     }
 
-    /// What this node says of itself to the other nodes.
+    /// Returns this node's id, data directory id and peer address, as it announces them to other nodes.
     fn me(&self) -> Member {
         let address = self.peer_endpoint();
         let address = format!("{}:{}", bracketed(&address.0), address.1);
         Member { node: self.directory().node(), store: self.directory().store(), address }
     }
 
-    /// Host and port for the other nodes: `advertise`, else the bound address, else the address on the way to a seed.
+    /// Returns the host and port at which other nodes reach this node. The `advertise` setting has priority, then the
+    /// bound address. A listener that is bound to all addresses uses the local address of a connection to a seed.
     fn peer_endpoint(&self) -> (String, u16) {
         let listener = &self.config.listeners.peer;
         if let Some(advertised) = listener.advertise.as_deref().and_then(host_port) {
@@ -146,11 +156,11 @@ impl Bootstrap {
         (ip.to_string(), self.ports.peer)
     }
 
-    /// This node's registration in the controller.
+    /// Builds the record that registers this node, its listeners and its rack with the controller.
     pub fn registration(&self) -> Registration {
         let endpoint = |advertise: &Option<String>, bound: IpAddr, port| {
             let advertised = advertise.as_deref().and_then(host_port);
-            // An empty host stands for the address that a client itself connected to.
+            // An empty host is replaced for each client, usually by the address that the client connected to.
             let is_usual = bound.is_unspecified() || (bound.is_loopback() && !is_loopback_alias(bound));
             let fixed = if is_usual { String::new() } else { bound.to_string() };
             advertised.unwrap_or((fixed, port))
@@ -177,7 +187,8 @@ impl Bootstrap {
     }
 }
 
-/// Whether `ip` is a loopback address other than 127.0.0.1 and ::1. A listener there is reached at no other address.
+/// Whether `ip` is a loopback address other than 127.0.0.1 and ::1. A listener that is bound to such an address cannot
+/// be reached at 127.0.0.1.
 pub(super) fn is_loopback_alias(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V4(ip) if ip.is_loopback() && ip != Ipv4Addr::LOCALHOST)
 }
@@ -186,7 +197,7 @@ fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
-/// Splits `host:port`, brackets of an IPv6 address included.
+/// Splits `host:port` into its parts, and removes the brackets around an IPv6 address.
 pub fn host_port(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');

@@ -1,4 +1,5 @@
-//! Version, uptime, disk and memory of every node, asked of the nodes when an operator wants them. Only reads.
+//! Lists the registered nodes, and determines the address at which a client can reach each one. The list comes from the
+//! metadata image and from heartbeats. Version, uptime, disk and memory usage are requested from the nodes on demand.
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ impl Nodes {
         self.listener_address(node, kind.name(), via)
     }
 
-    /// Like [`Self::address`], by the listener's name in the node's registration.
+    /// Like [`Self::address`], but selects the listener by its name in the node's registration.
     pub fn listener_address(&self, node: NodeId, registered: &str, via: SocketAddr) -> Option<(String, u16)> {
         let image = self.base.image.borrow();
         let listeners = &image.nodes.get(&node)?.listeners;
@@ -53,7 +54,7 @@ impl Nodes {
         Some((host, endpoint.port))
     }
 
-    /// Like [`Self::address`], for each of a node's extra Kafka listeners by its name.
+    /// Returns the addresses of a node's extra Kafka listeners by listener name. See [`Self::address`].
     pub fn extra_addresses(&self, node: NodeId, via: SocketAddr) -> BTreeMap<String, (String, u16)> {
         let image = self.base.image();
         let address = |registered: &String| {
@@ -62,7 +63,7 @@ impl Nodes {
         image.nodes.get(&node).map(|node| node.listeners.keys().filter_map(address).collect()).unwrap_or_default()
     }
 
-    /// The nodes of the cluster.
+    /// Lists the registered nodes as this node sees them, without contacting them.
     pub fn list(&self) -> Vec<NodeReport> {
         let image = self.base.image();
         let via = SocketAddr::new(IpAddr::from([127, 0, 0, 1]), 0);
@@ -102,7 +103,7 @@ impl Nodes {
         image.nodes.values().map(|node| report(node)).collect()
     }
 
-    /// The nodes of the cluster, with the state of each node that answers.
+    /// Lists the registered nodes, and asks each live one for its version and resource usage.
     pub async fn list_with_state(&self) -> Vec<NodeReport> {
         let asked = self.list().into_iter().map(async |mut node| {
             if node.alive {

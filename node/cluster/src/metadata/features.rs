@@ -1,6 +1,9 @@
-//! The features of the cluster and their levels, for operators. Kafka's UpdateFeatures changes the same.
-//! Invariant: `storage.version` rises only to a level that every registered node has shown the controller's leader to
-//! know.
+//! Lists and changes the cluster's feature levels, as Kafka's UpdateFeatures does.
+//!
+//! The feature `storage.version`, also called the *storage level*, determines which stored formats the nodes may write
+//! (ADR 016). This file sets that level in a new cluster, and lets other components check it before they use a newer
+//! format. Invariant: an upgrade raises the level only after every registered node has told the controller's leader
+//! that it supports the new level.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,9 +23,9 @@ use super::{Metadata, outcome};
 use crate::NotSet;
 use crate::access::{Caller, Permit, Run};
 
-/// Between two attempts to begin a new cluster at its founders' level.
+/// The delay between two attempts to set the initial storage level of a new cluster.
 const RETRY: Duration = Duration::from_millis(200);
-/// How long a request waits for the image to reach the level of the data directory.
+/// How long a request waits for the metadata image to reach the storage level recorded in the data directory.
 const LEVEL_WAIT: Duration = Duration::from_secs(5);
 
 /// A feature whose level applies to the whole cluster.
@@ -49,7 +52,7 @@ pub struct FeatureChange {
 }
 
 impl Metadata {
-    /// All features, by name.
+    /// Lists all features with their current and supported levels.
     pub fn features(&self) -> Vec<FeatureReport> {
         let image = self.base.image();
         let report = |feature: model::controller::Feature| FeatureReport {
@@ -64,7 +67,7 @@ impl Metadata {
     /// Sets feature levels and returns all features.
     ///
     /// # Errors
-    /// A feature or a level is rejected, or the controller cannot be reached.
+    /// The caller lacks permission, a feature or a level is rejected, or the controller cannot be reached.
     pub async fn change_features(&self, caller: &Caller, change: FeatureChange) -> Result<Vec<FeatureReport>, NotSet> {
         let update = |(name, level)| FeatureUpdate { name, level, may_lower: true };
         let updates = change.set.into_iter().map(update).collect();
@@ -75,11 +78,13 @@ impl Metadata {
         Ok(self.features())
     }
 
-    /// Raises a new cluster to the level of `storage.version` that its founders agreed on.
+    /// Raises a new cluster to the storage level that all its initial nodes support, and retries until that succeeds.
+    /// From level 4 on, the same command applies the initial security settings.
     pub async fn begin_storage(self, level: i16) {
         while self.base.image().feature(STORAGE_VERSION) < level {
             let begun = if level >= Level::V4.number() {
-                // Other clusters keep the released default, in which the type `stream` creates an ordinary queue.
+                // Only a cluster with initial credentials starts with streams enabled. In other clusters, the queue
+                // type `stream` creates an ordinary queue by default.
                 let streams = level >= Level::V6.number() && !self.access.settings().initial_credentials.is_empty();
                 let first = FirstLevel { level, security: self.first_security(level), streams };
                 self.control(Permit::node(Command::Begin(Named(first)))).await.map(drop).map_err(NotSet::from)
@@ -94,13 +99,14 @@ impl Metadata {
         }
     }
 
-    /// Waits briefly until the image of a node that starts has the level of its data directory.
+    /// Waits briefly, after a start, until the metadata image reaches the storage level recorded in the data directory.
     pub async fn await_level(&self) {
         let _or_lower = self.require(Level::V4).await;
     }
 
-    /// Checks that the cluster stores at `level` or above. The image of a new cluster, or of a node that starts,
-    /// reaches the level of the data directory a moment late: a rejection waits for that.
+    /// Checks that the cluster's storage level is at least `level`. In a new cluster or on a starting node, the
+    /// metadata image briefly shows a lower level than the data directory, so the check waits for the image before it
+    /// fails.
     pub async fn require(&self, level: Level) -> Result<(), LevelTooLow> {
         let awaited = self.base.peers.directory().storage().min(level.number());
         let mut images = self.base.image_watch();
@@ -110,12 +116,14 @@ impl Metadata {
         self.base.image().require(level)
     }
 
-    /// For the features of level 3 that have a fallback below it. A newer feature has none: the gate rejects it.
+    /// Whether the storage level is at least 3. Some features of that level have a fallback for lower levels. Newer
+    /// features have none, and their commands are rejected below the level that they need.
     pub async fn has_level3(&self) -> bool {
         self.require(Level::V3).await.is_ok()
     }
 
-    /// The rejection of a command that raises `storage.version` to a level that one of `nodes` may not know.
+    /// Returns a rejection if `command` raises `storage.version` to a level that one of `nodes` is not known to
+    /// support.
     pub(super) fn too_early(
         &self,
         command: &Command,
@@ -123,7 +131,7 @@ impl Metadata {
         nodes: impl Iterator<Item = NodeId>,
     ) -> Option<Reply> {
         let Command::Upgrade(update) = command else { return None };
-        // Builds below level 2 do not understand the command itself.
+        // A node that does not support level 2 cannot decode the upgrade command at all.
         let level = update.storage_version()?.max(Level::V2.number());
         let directory = self.base.peers.directory();
         let known = |node: &NodeId| directory.storage_known_by(*node, image.nodes.get(node)?.store);
@@ -143,7 +151,8 @@ impl Metadata {
         Some(Reply { version: image.version, outcome })
     }
 
-    /// The security settings with which a `secure` cluster starts. The controller applies them together, and only once.
+    /// Returns the security settings with which a new `secure` cluster starts. The controller applies them atomically,
+    /// and only once.
     pub(super) fn first_security(&self, level: i16) -> Vec<SecurityChange> {
         if !self.access.settings().is_secure {
             return Vec::new();
@@ -158,7 +167,8 @@ impl Metadata {
         }
         match InitialCredentials::decode(&self.access.settings().initial_credentials) {
             Some(credentials) => changes.extend(credentials.into_changes()),
-            // Without a CA the node is not ready, and says what to do.
+            // If the CA cannot be created, the node stays unready, and its readiness message tells the operator what to
+            // do.
             None => changes.extend(self.access.new_authority().ok().map(SecurityChange::FirstAuthority)),
         }
         changes

@@ -9,7 +9,8 @@ use super::Metadata;
 use crate::access::{Caller, Permit, Rate, Run};
 
 impl Metadata {
-    /// [`Self::control`] for a caller, within its `controller_mutation_rate`.
+    /// Runs a controller command on behalf of a client. If the command creates or deletes partitions, it first waits
+    /// for the client's `controller_mutation_rate` quota.
     pub async fn control_for(
         &self,
         caller: &Caller,
@@ -21,7 +22,8 @@ impl Metadata {
         }
         throttle.mutate().await;
 
-        // Only the partitions that come or go count, also if the caller stops waiting for them.
+        // The quota is charged for the partitions that were actually created or deleted, less the one that `mutate` has
+        // charged. A separate task does this, so that a client cannot avoid the charge by disconnecting.
         let metadata = self.clone();
         let (counted, reply) = oneshot::channel();
         tokio::spawn(self.base.tasks.finite("counted mutation", async move {
@@ -36,7 +38,7 @@ impl Metadata {
     }
 }
 
-/// Whether the command may make or delete a log. Declaring what exists costs nothing.
+/// Whether the command may create or delete a partition. Declaring a topic or queue that already exists is free.
 fn is_mutation(image: &Image, command: &Command) -> bool {
     match command {
         Command::CreateTopics(create) => {

@@ -1,7 +1,7 @@
-//! Lets an operator's request wait briefly for a state that is about to arrive. Scripts send consecutive requests
-//! through different nodes, so this node may not have heard yet of a new topic, leader, node or operation.
+//! Lets an operator's request wait briefly for recent changes to reach this node. Scripts send consecutive requests
+//! through different nodes, so this node may not know yet of a new topic, leader, node or operation.
 //!
-//! The waits never fail. When the time is over, the request continues with what this node knows.
+//! The waits never fail. After the timeout, the request continues with the state that this node has.
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -9,11 +9,11 @@ use model::GroupId;
 use node_base::Base;
 use tokio::time::{Instant, sleep};
 
-/// Long enough for an election, and for the heartbeat that announces its result.
+/// How long a request waits for recent changes. This covers an election and the heartbeat that announces its result.
 pub const NEWS_TIMEOUT: Duration = Duration::from_millis(1_500);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits until this node's image is current, and this node has heard from every registered node at least once.
+/// Waits briefly until this node's metadata image is current, and a heartbeat has arrived from every registered node.
 pub fn await_news(base: &Base) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let deadline = Instant::now() + NEWS_TIMEOUT;
@@ -29,6 +29,7 @@ fn has_heard_all(base: &Base) -> bool {
     base.image().nodes.keys().all(|node| *node == base.node_id() || base.router.peer(*node).is_some())
 }
 
+/// Polls until the condition `holds` is true or `deadline` has passed.
 pub(crate) async fn wait_until(deadline: Instant, holds: impl Fn() -> bool) {
     while !holds() && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;

@@ -1,5 +1,5 @@
-//! Takes the results out of the controller's [`Outcome`], with one function for each variant that callers read.
-//! An outcome of another kind than the command's is an error, never a panic: it may come from another node.
+//! Extracts the results from the controller's [`Outcome`], with one function for each variant that callers read. An
+//! unexpected variant is an error and never a panic, because the outcome may have been sent by another node.
 use std::fmt::Debug;
 
 use model::controller::{self, CreatedTopic, DeletedTopic, Outcome, ProducerIdBlock, TopologyError};
@@ -26,7 +26,7 @@ outcomes! {
     topology: Topology(Result<(), TopologyError>),
 }
 
-/// The result of a command with one item.
+/// Returns the single result of a command that had one item. Any other number of results is an error.
 pub fn only<T: Debug>(results: Vec<T>) -> Result<T, Error> {
     let [result] = results.try_into().map_err(|results: Vec<T>| unexpected(&results))?;
     Ok(result)

@@ -1,10 +1,10 @@
-//! Keeps new partitions off nodes that have failed.
+//! Keeps new partitions off failed nodes, and recognizes exclusive queues, which must stay on their connection's node.
 use model::NodeId;
 use model::controller::topology::TopologyChange;
 use model::controller::{Command, Duty, Image, Placing};
 use node_base::router::Router;
 
-/// Whether the topic is that of an exclusive queue.
+/// Whether the topic stores an exclusive AMQP queue.
 pub(crate) fn is_exclusive(image: &Image, topic: &str) -> bool {
     let queue = image.topic(topic).and_then(|topic| image.queue_of_topic(topic.id));
     queue.is_some_and(|queue| queue.spec.exclusive.is_some())

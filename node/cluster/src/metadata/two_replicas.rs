@@ -1,5 +1,6 @@
-//! Topics with two replicas. A majority of two is both, so such a topic stops while either node is away.
-//! Warns of them, and gives new ones a third replica if the cluster is set to. Never changes an existing topic.
+//! Handles topics with two replicas. Raft needs both for a majority, so such a topic is unavailable while either node
+//! is down. This file finds these topics, words the warning about them, and gives new topics a third replica if the
+//! cluster is configured to do so. It never changes an existing topic.
 use model::config::THREE_FOR_TWO;
 use model::controller::internal::is_internal;
 use model::controller::{ConfigResource, CreateTopics, Duty};
@@ -7,13 +8,13 @@ use model::controller::{ConfigResource, CreateTopics, Duty};
 use super::Metadata;
 use super::placement::is_exclusive;
 
-/// What to do about topics with two replicas.
+/// The advice that follows a warning about topics with two replicas.
 pub const RAISE_REPLICAS: &str =
     "If the cluster has at least three nodes, run `flotilla topic raise-replicas` to add a third replica.";
-/// The topics that a warning names.
+/// The maximum number of topics that one warning lists by name.
 const NAMED_MAX: usize = 3;
 
-/// `topic a`, `topics a, b` or `topics a, b, c and 5 more`.
+/// Formats topic names for a message: `topic a`, `topics a, b` or `topics a, b, c and 5 more`.
 pub fn some_topics(topics: &[String]) -> String {
     let (named, more) = topics.split_at(topics.len().min(NAMED_MAX));
     let named = named.join(", ");
@@ -24,14 +25,14 @@ pub fn some_topics(topics: &[String]) -> String {
     }
 }
 
-/// Says what two replicas mean for these topics.
+/// Returns the warning that these topics are unavailable while either of their two replicas is down.
 pub fn two_replicas_warning(topics: &[String]) -> String {
     let (have, stop) = if topics.len() == 1 { ("has", "is unavailable") } else { ("have", "are unavailable") };
     format!("{} {have} two replicas, and {stop} while either replica is down", some_topics(topics))
 }
 
 impl Metadata {
-    /// The topics that have a partition with this many replicas, by name. Exclusive queues are left out.
+    /// Returns the names of the topics that have a partition with exactly `replicas` replicas, except exclusive queues.
     pub fn topics_with_replicas(&self, replicas: usize) -> Vec<String> {
         let image = self.base.image();
         let mut names = Vec::new();
@@ -44,8 +45,8 @@ impl Metadata {
         names
     }
 
-    /// Asks for three replicas in place of two, if the setting says so and three nodes can take one.
-    /// A client that names the nodes itself gets what it names.
+    /// Raises the replication factor of new topics from two to three, if that setting is enabled and at least three
+    /// nodes are not being decommissioned. A topic with an explicit replica assignment is left unchanged.
     pub fn make_three_of_two(&self, create: &mut CreateTopics) {
         let image = self.base.image();
         let mut resources = [ConfigResource::Node(self.base.node_id()), ConfigResource::Cluster].into_iter();

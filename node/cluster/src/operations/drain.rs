@@ -1,5 +1,9 @@
-//! Takes work from a node: a drain takes its leaderships, a decommission its replicas, a removal its place.
-//! Invariant: only `force` accepts a cost, and the answer then names it.
+//! Takes a node out of service in up to three stages. A *drain* moves its leaderships away, so that it can be
+//! restarted. A *decommission* also moves its replicas away. A *removal* deletes the registration of a decommissioned,
+//! stopped node.
+//!
+//! A drain that would cost a partition its majority needs `force`, and so does a decommission that would cost an
+//! ordinary topic a replica or a rack. The response lists these costs.
 use futures::future::BoxFuture;
 use model::balance::{self, Loss, Move, Piece, Risk};
 use model::controller::internal::has_shard_replication;
@@ -16,22 +20,23 @@ use crate::metadata::outcome;
 use crate::metadata::placement::is_exclusive;
 use crate::{ClusterAdmin, NotBegun};
 
-/// A drain or a decommission that has begun, or could.
+/// The plan of a drain or a decommission that has started, or that a dry run has checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DrainPlan {
-    /// None in a dry run.
+    /// The id of the operation, or `None` in a dry run.
     pub operation: Option<u64>,
     /// The planned moves of a decommission.
     pub moves: Vec<Move>,
-    /// What partitions lose by it, in words.
+    /// Messages for the operator about the availability or redundancy that partitions lose.
     pub costs: Vec<String>,
 }
 
 impl ClusterAdmin {
-    /// Takes from a node all leaderships that another can have, and gives it none until it is restored.
+    /// Starts moving all leaderships off a node, except those that no other node can take. The node is avoided as a
+    /// leader until it is restored.
     ///
     /// # Errors
-    /// As `plan_drain`, or the controller fails.
+    /// See [`Operations::plan_drain`]. Also fails if the controller rejects the drain or cannot be reached.
     pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
             await_news(self).await;
@@ -60,7 +65,7 @@ impl ClusterAdmin {
         })
     }
 
-    /// Unregisters a decommissioned node that is dead and is no voter. With `dry_run` only checks.
+    /// Unregisters a decommissioned node that has stopped and is not a controller voter. `dry_run` only checks this.
     ///
     /// # Errors
     /// The node is still in use, or the controller cannot be reached.
@@ -96,10 +101,11 @@ impl ClusterAdmin {
 }
 
 impl Operations {
-    /// Checks that `node` can be drained.
+    /// Checks that `node` can be drained, and lists the partitions that would be unavailable while it is down.
     ///
     /// # Errors
-    /// Without `force`: stopping the node would cost a partition its majority, or no other node may lead one.
+    /// Unless `force` is set: stopping the node would cost a partition its majority, or a partition has no other node
+    /// that may lead it.
     pub fn plan_drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
             let risks = self.planner.stop_risks(node).await;
@@ -120,7 +126,8 @@ impl Operations {
         })
     }
 
-    /// A node that is drained hands its leaderships over itself; here they are only counted.
+    /// Records the progress of a drain, and finishes it when no leadership is left to transfer. The drained node
+    /// transfers its leaderships itself (`leadership::balancing`), so this function only counts them.
     pub(super) async fn advance_drain(&self, operation: &Operation, node: NodeId) -> Result<(), NotBegun> {
         let left = self.leaderships_to_pass(node);
         if left == 0 {
@@ -135,7 +142,7 @@ impl Operations {
         self.record(operation, Progress { handed_over, note, ..Progress::default() }).await
     }
 
-    /// How many Raft groups `node` leads although another node may.
+    /// Counts the Raft groups that `node` leads although another node could take over.
     fn leaderships_to_pass(&self, node: NodeId) -> u32 {
         let image = self.base.image();
         let works = |other: NodeId| !self.base.router.is_down(other) && !self.base.verdicts().of(other).has_failed();
@@ -148,7 +155,8 @@ impl Operations {
         count
     }
 
-    /// The moves that decommission a node. Shards give up replicas down to `offsets.topic.replication.factor`.
+    /// Plans the moves that decommission a node. Even without `force`, a coordinator shard may lose a replica as long
+    /// as it keeps `offsets.topic.replication.factor` replicas.
     ///
     /// # Errors
     /// Some replicas have no other node to go to, or do not fit on the disks.
@@ -186,7 +194,8 @@ impl Operations {
         })
     }
 
-    /// Whether `node` votes in the controller's group, and another node stays. Of two voters, neither may stop.
+    /// Whether `node` is still a controller voter while some node stays in the cluster. The decommission must then
+    /// wait, because stopping a voter can cost the controller its majority, for example if there are only two.
     pub(super) fn has_vote_to_pass(&self, node: NodeId) -> bool {
         let image = self.base.image();
         self.voters().contains(&node) && image.nodes.keys().any(|other| image.duty(*other) != Some(Duty::Leaving))

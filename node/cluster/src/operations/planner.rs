@@ -1,5 +1,8 @@
-//! The input of the rebalance planner: placements, live nodes, in-sync replicas, replica sizes and disk space.
-//! Only reads. If a node does not answer, the sizes that the other replicas report are used.
+//! Gathers the cluster state from which operations are planned, and checks whether a node can stop safely.
+//!
+//! The planning algorithms are pure functions in `model::balance`. Their input is a `Fleet`: the nodes with their disk
+//! space, and the partitions (`Piece`) with their sizes and in-sync replicas. This file changes nothing in the cluster.
+//! If a node does not respond, the sizes that the other replicas report are used.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -25,7 +28,8 @@ fn group_of(image: &Image, piece: &Piece) -> Option<GroupId> {
     }
 }
 
-/// The copies of all running reassignments and rebuilds, and those that open operations have yet to start.
+/// Returns the moves that will still use disk space: running reassignments and rebuilds, and the moves that open
+/// operations have not started yet.
 fn unfinished_copies(image: &Image) -> Vec<Move> {
     let mut moves = Vec::new();
     for topic in image.topics.values() {
@@ -61,7 +65,7 @@ impl Planner {
         Self { base, nodes, replicas, leaders }
     }
 
-    /// The current state of the cluster, for the planner. A node that has failed counts as down.
+    /// Returns the current state of all nodes and partitions, as the input for planning. A failed node counts as down.
     pub async fn fleet(&self) -> Fleet {
         let image = self.base.image();
         let sizes = self.sizes().await;
@@ -96,7 +100,7 @@ impl Planner {
         fleet
     }
 
-    /// Bytes of one replica of each group: of the largest, since the others catch up to it.
+    /// Returns the size of each group's largest replica in bytes, which the other replicas reach when they catch up.
     async fn sizes(&self) -> BTreeMap<GroupId, u64> {
         let mut sizes = BTreeMap::new();
         for (group, bytes) in self.base.call_all(Sizes {}).await.into_iter().flatten() {
@@ -106,11 +110,11 @@ impl Planner {
         sizes
     }
 
-    /// A plan that balances replicas and leaders, or only leaders.
+    /// Plans a rebalance of replicas and leaders, or only of leaders.
     pub async fn plan_rebalance(&self, leaders_only: bool) -> Plan {
         let fleet = self.lasting_fleet().await;
         let mut plan = if leaders_only { balance::plan_leaders(&fleet) } else { balance::plan(&fleet) };
-        // The planner knows preferred leaders only. After a restart or a drain the real ones differ.
+        // `model::balance` considers only preferred leaders, but the actual leaders differ after a restart or a drain.
         let handovers = self.handovers(&plan.moves);
         plan.moves.extend(handovers);
         for node in self.nodes.list() {
@@ -119,8 +123,8 @@ impl Planner {
         plan
     }
 
-    /// A move for each partition outside of `planned` that its preferred leader could lead and does not. The replicas
-    /// are in place already, so an operation only hands the leadership over.
+    /// Returns a move for each partition that is not in `planned` and whose preferred leader could take over. Such a
+    /// move keeps the same replicas, so it only transfers the leadership.
     fn handovers(&self, planned: &[Move]) -> Vec<Move> {
         let image = self.base.image();
         let planned: BTreeSet<_> = planned.iter().map(|one| (&one.topic, one.index)).collect();
@@ -141,7 +145,7 @@ impl Planner {
         moves
     }
 
-    /// The changes of replicas under way that belong to no operation.
+    /// Returns the running reassignments that belong to no operation, such as those started through Kafka's API.
     pub async fn reassignments(&self) -> Vec<Move> {
         let fleet = self.fleet().await;
         let image = self.base.image();
@@ -157,8 +161,9 @@ impl Planner {
         fleet.pieces.iter().filter(is_other).filter_map(as_move).collect()
     }
 
-    /// The partitions that would have no majority any more if `node` stopped now, the controller's among them. A node
-    /// that stops, has failed, is not ready or does not answer counts as absent, and so does a replica with a backlog.
+    /// Returns the partitions, including the controller's log, that would lose their majority if `node` stopped now. A
+    /// replica does not count toward the majority if it has a backlog, or if its node is stopping, has failed, is not
+    /// ready or does not respond.
     pub async fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
         let (mut fleet, controller, nodes) =
             tokio::join!(self.lasting_fleet(), self.controller_piece(), self.nodes.list_with_state());
@@ -182,7 +187,7 @@ impl Planner {
         fleet.pieces.retain(|piece| piece.replicas.contains(&node));
         for piece in &mut fleet.pieces {
             piece.well = backlog::connected(&(&piece.well & &remaining), &cuts);
-            // A group sleeps only while all its live replicas hold the whole log.
+            // An idle group sleeps only while all its live replicas have the whole log, so it needs no measurement.
             if checks_backlogs
                 && backlog::has_majority(piece)
                 && let Some(group) = group_of(&image, piece)
@@ -193,13 +198,13 @@ impl Planner {
         }
         backlog::measure(measurements, &cuts, |group| self.leaders.quorum(group)).await;
 
-        // No replicated log works through a node that is out of service, so waiting would protect nothing.
+        // A node that is out of service contributes to no majority, so delaying its stop would protect nothing.
         let mut risks = balance::quorum_lost(&fleet, node);
         risks.retain(|risk| risk.is_unavoidable || !verdict.is_out_of_service);
         risks
     }
 
-    /// The fleet without exclusive queues, which belong on the node of their connection and end with it.
+    /// Returns the cluster state without exclusive queues. These never move, and are deleted with their connection.
     async fn lasting_fleet(&self) -> Fleet {
         let mut fleet = self.fleet().await;
         let image = self.base.image();
@@ -207,7 +212,8 @@ impl Planner {
         fleet
     }
 
-    /// The controller's group as a partition. Without a leader, no replica counts as in sync.
+    /// Describes the controller's Raft group as a partition. If its leader does not respond, no replica counts as in
+    /// sync.
     async fn controller_piece(&self) -> Option<Piece> {
         let known = self.base.router.controller()?.status_now();
         let quorum = self.leaders.quorum(GroupId::CONTROLLER).await.ok();

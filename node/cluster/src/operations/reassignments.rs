@@ -1,7 +1,11 @@
-//! Changes of replicas. The partition's leader steps from the current members towards those that the image wants, so a
-//! leader that dies leaves nothing to clean up. `raft` decides the steps, `model::controller` the goal.
-//! Invariants: a leader acts on no image older than its election, or it could undo a finished change.
-//! No data is deleted here: that follows from the image once the controller knows that the change is finished.
+//! Changes the Raft membership of partitions to match the replicas that the metadata assigns (ADRs 004 and 007).
+//!
+//! The controller stores only the target replicas. The partition's leader repeatedly asks `raft` for the next step from
+//! the current members toward that target, and reports to the controller when it is reached. No other state is kept, so
+//! a new leader simply continues after a failover.
+//!
+//! Invariants: a leader never acts on a metadata image that is older than its election, because it could undo a
+//! completed change. This file deletes no data: each node deletes its replica once the metadata stops listing it.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +39,7 @@ impl Reassignments {
         Self { base, metadata }
     }
 
-    /// Carries out the changes of all partitions that this node leads, for ever.
+    /// Runs a task for each partition that this node leads and whose replicas are changing. Runs until the node stops.
     pub async fn run(self) {
         let mut image = self.base.image_watch();
         let mut known: BTreeMap<GroupId, u32> = BTreeMap::new();
@@ -80,7 +84,8 @@ impl Reassignments {
             let raft = local.raft();
             let term = raft.status_now().term;
             if confirmed != Some(term) {
-                // An empty report finishes nothing, but afterwards the image is newer than this leader's election.
+                // Reporting an empty set of voters changes nothing, but the round trip through the controller ensures
+                // that this node's metadata image is newer than its election.
                 if self.report(&partition, BTreeSet::new()).await.is_ok() {
                     confirmed = Some(term);
                 }
@@ -90,7 +95,8 @@ impl Reassignments {
             let goal = Goal { voters: partition.wanted().collect(), learners: BTreeSet::new() };
             match raft.plan(&goal, |node| self.base.router.is_alive(node)) {
                 Ok(Step::Done) => {
-                    // The new voters count as out of sync until the next check, and would block the next operation.
+                    // Update the in-sync replicas at once. Otherwise the new voters would count as out of sync until
+                    // the next periodic check, and would block the next operation.
                     local.update_in_sync(self.base.config.raft.replica_lag_max);
                     self.base.router.role_changed(group);
                     drop(self.report(&partition, goal.voters).await);
@@ -103,7 +109,7 @@ impl Reassignments {
         }
     }
 
-    /// The partition, while its replicas change and this node leads it.
+    /// Returns the local replica and the partition's assignment, if this node leads it and its replicas are changing.
     fn led_change(&self, group: GroupId) -> Option<(Arc<LocalPartition>, Partition)> {
         let local = self.base.router.local(group).filter(|local| local.role().leads)?;
         let image = self.base.image.borrow();
@@ -129,6 +135,7 @@ impl Reassignments {
         }
     }
 
+    /// Reports the partition's voters to the controller, which completes the reassignment if they match its target.
     async fn report(&self, partition: &Partition, voters: BTreeSet<ReplicaId>) -> Result<(), Error> {
         let Partition { group, revision, .. } = *partition;
         self.metadata
@@ -138,7 +145,8 @@ impl Reassignments {
     }
 }
 
-/// The partitions whose replicas are changing, each with its revision. `known` is the result for image `version`.
+/// Returns the partitions whose replicas are changing, each with the revision of its assignment. `known` is the result
+/// for metadata `version`, which avoids a scan of all partitions if the changes since then are available.
 fn changing(image: &Image, known: &BTreeMap<GroupId, u32>, version: u64) -> BTreeMap<GroupId, u32> {
     let candidates: Vec<_> = match image.changed_since(version) {
         Some(changed) => changed.keys().chain(known.keys()).filter_map(|group| image.placed(*group)).collect(),

@@ -1,6 +1,9 @@
-//! Finds replicas of the controller or of a coordinator shard that differ, by comparing the digests of all nodes.
-//! Invariant: a difference is reported only with proof, and stays until there is proof that it is gone.
-//! Never acts on a difference, since no digest tells which replica is right.
+//! Detects diverged replicas of the controller and of the coordinator shards.
+//!
+//! Every few seconds, each node collects the digests (state checksums) of all replicas, and compares those taken at the
+//! same log index. A difference is logged and exported as a metric. It stays listed until the two replicas match at the
+//! same or a later index, or one of them is removed, so an unreachable node neither raises nor clears an alert. Nothing
+//! is repaired automatically, because a digest cannot tell which replica is correct.
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -70,7 +73,7 @@ impl Pair {
         Pair { group: one.group, nodes: [one.node.min(other.node), one.node.max(other.node)] }
     }
 
-    /// The name of the group, while both nodes are meant to have a replica of it.
+    /// Returns the group's name, or `None` if the metadata does not assign the group to both nodes.
     fn name(&self, image: &Image) -> Option<String> {
         if self.group == GroupId::CONTROLLER {
             let is_registered = self.nodes.iter().all(|node| image.nodes.contains_key(node));
@@ -110,7 +113,7 @@ impl Digests {
         }
     }
 
-    /// Compares the replicas of the nodes that answer, and returns how many pairs could be compared.
+    /// Compares the replicas of the nodes that respond, and returns how many pairs could be compared.
     pub async fn compare_once(&self) -> usize {
         let mut groups = BTreeMap::<GroupId, Vec<ReplicaDigests>>::new();
         for answer in self.base.call_all(requests::Digests {}).await {
@@ -129,15 +132,16 @@ impl Digests {
         verdicts.len()
     }
 
-    /// Finds replicas that have applied entries which the leader lacks, as when most nodes were put back to old copies.
-    /// Digests would show that only once the leader's log is as long.
+    /// Finds replicas that have applied entries which the leader lacks. This happens if a majority of the nodes was
+    /// restored from old copies. Digests would reveal it only once the leader's log has grown to the same length.
     async fn find_replicas_ahead(&self, replicas: &[ReplicaDigests]) -> Vec<(Pair, Verdict)> {
         let Some(leader) = replicas.iter().find(|replica| replica.leads) else { return Vec::new() };
         if replicas.iter().all(|replica| replica.applied <= leader.applied) {
             return Vec::new();
         }
 
-        // The answers are of different moments. Only a leader that is confirmed after them must have all their entries.
+        // The nodes responded at different times, so a follower may only appear to be ahead. Ask the leader again: once
+        // a quorum has confirmed it, its log must contain every entry that was applied earlier.
         let Ok(last) = self.base.call_node(leader.node, requests::LastIndex { group: leader.group }).await else {
             return Vec::new();
         };
@@ -179,7 +183,7 @@ impl Digests {
         }
     }
 
-    /// The digests of this node's replicas of the controller and the shards, and its damaged replicas.
+    /// Returns the digests of this node's controller and coordinator shard replicas, and lists its damaged replicas.
     #[doc(hidden)]
     pub async fn digests_here(&self) -> NodeDigests {
         let image = self.base.image();
@@ -213,7 +217,7 @@ impl Digests {
     }
 }
 
-/// Compares each pair of a group's replicas at the newest index of which both have a digest.
+/// Compares each pair of a group's replicas at the newest index for which both have a digest.
 fn compare_digests(replicas: &[ReplicaDigests]) -> Vec<(Pair, Verdict)> {
     let mut verdicts = Vec::new();
     for (position, one) in replicas.iter().enumerate() {

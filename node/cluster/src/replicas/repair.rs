@@ -1,9 +1,9 @@
-//! Repairs this node's damaged and quarantined replicas (ADR 067).
+//! Repairs this node's damaged replicas by rebuilding them from the other replicas (ADR 067).
 //!
-//! `storage` records the damage that any read finds, and that starts a round at once. A round takes these steps:
-//! 1. A leader whose read has failed hands over, so that another replica serves its readers and followers.
+//! `storage` records the damage that any read detects, which starts a repair round at once. A round has four steps:
+//! 1. A leader whose read has failed transfers its leadership, so that another replica serves readers and followers.
 //! 2. The controller is asked to rebuild the quarantined replicas, which deletes their data.
-//! 3. Damaged replicas are quarantined.
+//! 3. Damaged replicas are *quarantined*: they stop taking part in their Raft group, but keep their data.
 //! 4. A damaged controller or coordinator shard that is still running is rewritten from memory.
 //!
 //! Invariant: steps 2 and 3 need a majority of other replicas that are running and have caught up, and one of them must
@@ -23,15 +23,16 @@ use crate::Cluster;
 use crate::access::Permit;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
-/// How many replicas one round quarantines, and how many it rebuilds.
+/// The maximum number of replicas that one round quarantines, and also the maximum that it rebuilds.
 const REPLICAS_PER_ROUND: usize = 16;
-/// A round waits for followers that are slightly behind, and for an election, with this many checks.
+/// How many times a round checks the other replicas while it waits for them to catch up or to elect a leader.
 const CATCH_UP_CHECKS: usize = 10;
 const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What the nodes that have responded say about their replicas.
+/// The damage reports of the nodes that have responded.
 type Reports = BTreeMap<NodeId, NodeDigests>;
 
+/// The background task that quarantines and rebuilds this node's damaged replicas.
 pub struct Repairer {
     cluster: Cluster,
     groups: raft::RaftGroups,
@@ -42,7 +43,7 @@ impl Repairer {
         Self { cluster, groups }
     }
 
-    /// Never returns.
+    /// Runs a repair round periodically, and whenever a read detects damage. Never returns.
     pub async fn run(self) {
         // Two replicas that try to quarantine themselves at the same moment both fail, so the nodes' intervals differ.
         let interval = ROUND_INTERVAL + Duration::from_millis(10) * (self.cluster.node_id().0 % 100);
@@ -63,8 +64,9 @@ impl Repairer {
         }
     }
 
-    /// A voter that has all committed entries, if this node leads `group`. Each leader chooses the next higher node id,
-    /// so that several damaged replicas do not pass the leadership only among themselves.
+    /// If this node leads `group`, chooses a voter that has all committed entries as the next leader. Each leader
+    /// chooses the next higher node id, so that several damaged replicas do not pass the leadership only among
+    /// themselves.
     fn successor(&self, group: GroupId) -> Option<NodeId> {
         let router = &self.cluster.router;
         let metrics = router.raft(group).filter(|raft| raft.status_now().leads())?.metrics();
@@ -104,7 +106,7 @@ impl Repairer {
         }
     }
 
-    /// Those of `groups` whose replica on this node the other replicas can rebuild now.
+    /// Returns those of `groups` whose local replica can safely be discarded and rebuilt from the other replicas.
     async fn replaceable(&self, image: &Image, groups: Vec<GroupId>) -> Vec<GroupId> {
         let mut partitions: Vec<&Partition> = groups.into_iter().filter_map(|group| image.placed(group)).collect();
         partitions.retain(|partition| {

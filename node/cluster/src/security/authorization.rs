@@ -1,5 +1,11 @@
-//! Closing a cluster, and explaining its rules: what clients lack, which rule decides, and which command helps.
-//! Invariant: a lack is judged anew whenever it is listed, so it leaves the list as soon as a rule allows it.
+//! Enables authorization in a running cluster, and explains its decisions (ADR 021).
+//!
+//! Each node records the permissions that its clients lack. This file gathers those records, finds the rule that
+//! decides each one, and suggests the command that grants the permission. Enabling authorization (the mode `closed`)
+//! fails while permissions are missing, unless it is forced. *Strict* authorization checks additional permissions, and
+//! needs storage level 5.
+//!
+//! Invariant: each record is evaluated again whenever it is listed, so it disappears as soon as a rule allows it.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::NodeId;
@@ -59,7 +65,7 @@ pub struct MissingPermission {
 type Judged = (Family, AccessDecision);
 
 impl ClusterSecurity {
-    /// What the door of a closed cluster answers, whether or not this one is closed.
+    /// Evaluates a request as if authorization were enabled, and explains the decision.
     pub fn decide(&self, asker: Asker<'_>, operation: Operation, resource: Resource<'_>) -> Decision {
         let image = self.base.image();
         let request = CheckedResource(resource);
@@ -74,6 +80,7 @@ impl ClusterSecurity {
         };
         let (permission, verdict) = (&permissions[place], judge(&permissions[place]));
 
+        // The permissions from index `usual` on are enforced only by strict authorization.
         let is_lenient = self.access.switches().is_lenient() || image.require(Level::V5).is_err();
         let allowed = is_lenient && place >= usual;
         let why = if allowed {
@@ -85,7 +92,7 @@ impl ClusterSecurity {
         Decision { allowed, why, command: remedy.and_then(|remedy| remedy.command) }
     }
 
-    /// What closing would reject, or rejects, on all nodes.
+    /// Gathers from all nodes the requests that authorization denies, or would deny if it were enabled.
     pub async fn missing_permissions(&self) -> Gathered<MissingPermission> {
         let reports = self.base.call_each(requests::Security {}).await;
         let forgetful = reports.iter().find(|(_, report)| report.has_forgotten_lacks).map(|(node, _)| {
@@ -111,7 +118,8 @@ impl ClusterSecurity {
         Gathered { rows, lacks }
     }
 
-    /// No rule can help a user or a virtual host that does not exist, so their lacks are left out.
+    /// Returns those of a user's recorded permissions that the current rules still do not grant. Records of a user or a
+    /// virtual host that does not exist are left out, because no rule could grant them.
     fn still_missing(&self, user: &str, lacks: &[Lack]) -> Vec<MissingPermission> {
         let image = self.base.image();
         let is_open = |(lack, verdict): &(&Lack, AccessDecision)| {
@@ -126,6 +134,7 @@ impl ClusterSecurity {
         };
         let mut open = by_family(lacks.iter().map(|lack| (lack, judge(lack))).filter(is_open).collect());
 
+        // Leave out a permission if granting another listed permission would imply it.
         let allowable = open.iter().filter(|(_, (_, verdict))| !verdict.is_denial());
         let implied = allowable.flat_map(|(_, (family, _))| implied_by(&family.permission));
         let implied: BTreeSet<Permission<'static>> = implied.map(|permission| permission.owned()).collect();
@@ -147,11 +156,12 @@ impl ClusterSecurity {
         kept.into_iter().zip(&judged).zip(remedies(user, &judged)).map(row).collect()
     }
 
-    /// Unless it is forced, closing fails while it would reject clients. At storage level 5 it also makes the cluster
-    /// strict, even one that is closed. Returns the nodes that lag.
+    /// Sets the authorization mode, and returns the nodes that have not confirmed it. From storage level 5 on, enabling
+    /// authorization also makes it strict, even if it is already enabled.
     ///
     /// # Errors
-    /// As [`Self::set_switch`] for logins; or `WouldForbid`.
+    /// Unless `is_forced` is set, enabling fails with `WouldRefuse` if unauthenticated clients are in use, and with
+    /// `WouldForbid` if clients lack permissions. See also [`Self::set_switch`].
     pub async fn set_authorization(
         &self,
         caller: &Caller,
@@ -175,6 +185,8 @@ impl ClusterSecurity {
         let rejects_more = !is_closed || (can_be_strict && !switches.is_strict);
         if rejects_more && !is_forced {
             let Gathered { rows, lacks } = self.missing_permissions().await;
+
+            // A deny ACL is intentional, and a request that is already denied is not affected by this change.
             let unmeant = rows.iter().filter(|one| !one.denied && (one.served || !is_closed));
             let causes: Vec<String> =
                 unmeant.map(|one| format!("{} may not {}", one.user, one.action)).chain(lacks).collect();
@@ -190,8 +202,8 @@ impl ClusterSecurity {
         self.secure_all(caller, changes).await
     }
 
-    /// Gives a new administrator, or the creator of a virtual host, every permission in it. What led to the grant has
-    /// happened, so a failure is only logged.
+    /// Gives a new administrator, or the creator of a virtual host, all permissions in that virtual host. A failure is
+    /// only logged, because the user or the virtual host has already been created.
     pub async fn grant_everything(&self, caller: &Caller, user: &str, vhost: &str) {
         let grant = SecurityChange::PutGrant(Grant::of_everything(user, vhost));
         let granted = self.commit_security(caller, vec![grant]).await;
@@ -205,7 +217,8 @@ impl ClusterSecurity {
     }
 }
 
-/// The last lack of each family, with the times of all, and served if any is. What an ACL denies stays apart.
+/// Merges the records of each `Family` of similar permissions into the latest one, and adds up their request counts.
+/// Records that a deny ACL matches are merged separately from the others.
 fn by_family(open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
     let mut families = BTreeMap::<(Family, bool), (Lack, Judged)>::new();
     for (lack, verdict) in open {
@@ -220,7 +233,7 @@ fn by_family(open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
     families.into_values().collect()
 }
 
-/// The permissions that come with the rule for `permission`, so that they need no command of their own.
+/// Returns the permissions that a rule for `permission` implies. The operator need not grant these separately.
 fn implied_by<'a>(Permission { operation, resource }: &'a Permission<'_>) -> Vec<Permission<'a>> {
     use Operation::*;
     let mut implied = Vec::new();

@@ -1,7 +1,8 @@
-//! Turns a config as a client writes it into the name and value that the controller is asked to store, and names the
-//! right key for a misplaced one. The controller checks the values; these rules may change without a storage level.
-//! Invariant: no secret gets past this file, so none is in a log, a snapshot or an answer. Nothing in a node would use
-//! one.
+//! Normalizes a client's config into the name and value that the controller stores, and suggests the correct key if the
+//! client has used a wrong one. These rules run before replication, so they can change without a new storage level.
+//!
+//! Invariant: the values of sensitive and unknown keys are replaced by a placeholder here. A node never uses such a
+//! value, and no secret can thus reach a log, a snapshot or a response.
 use model::config::share::{FROM_LEVEL5, FROM_LEVEL6};
 use model::config::{self, GROUP_KEYS, Key, Kind, TOPIC_KEYS};
 use model::controller::{Code, ConfigOp, ConfigResource, Error, OpKind};
@@ -10,7 +11,7 @@ use model::limits::NAME_BYTES_MAX;
 
 use super::ClusterSettings;
 
-/// Endings of names, with their milliseconds.
+/// The time units that can end a config name, each with its length in milliseconds.
 const UNITS: [(&str, i64); 4] =
     [(".seconds", 1_000), (".minutes", 60_000), (".hours", 3_600_000), (".days", 86_400_000)];
 
@@ -27,18 +28,18 @@ enum IntakeError {
     FailedCheck { reason: String },
 }
 
-/// What the stored form of a config depends on.
+/// Normalizes the configs of one request, according to the cluster's storage level and this node's request size limit.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigIntake {
     has_level3: bool,
     has_level6: bool,
-    /// Below storage level 5, a program may do with that level's keys what it may do with unknown names.
+    /// Set below storage level 5, where Kafka clients may set and delete the keys of level 5 like unknown keys.
     is_lenient: bool,
     request_bytes_max: usize,
 }
 
 impl ClusterSettings {
-    /// The intake for the configs of one request.
+    /// Returns the normalizer for the configs of one request.
     pub async fn config_intake(&self) -> ConfigIntake {
         ConfigIntake {
             has_level3: self.metadata.has_level3().await,
@@ -50,15 +51,15 @@ impl ClusterSettings {
 }
 
 impl ConfigIntake {
-    /// For a person, who is told of each value that cannot take effect.
+    /// Makes invalid values of level 5 keys an error at every storage level. This suits requests that a person types.
     pub fn strict(self) -> Self {
         Self { is_lenient: false, ..self }
     }
 
-    /// The name and the value to store.
+    /// Returns the name and the value under which a config is stored.
     ///
     /// # Errors
-    /// The client means another key, or the value cannot work on this node.
+    /// The name is a mistaken form of another key, or the value is invalid or exceeds this node's limits.
     pub fn entry(self, resource: &ConfigResource, name: &str, value: &str) -> Result<(String, String), Error> {
         let name = config::kept_name(name);
         let value = value.trim();
@@ -69,10 +70,10 @@ impl ConfigIntake {
         Ok((name.to_owned(), stored.map_err(|message| Error { code: Code::InvalidConfig, message })?))
     }
 
-    /// One step of an incremental change, as it is stored.
+    /// Normalizes one operation of an IncrementalAlterConfigs request.
     ///
     /// # Errors
-    /// As [`Self::entry`].
+    /// See [`Self::entry`].
     pub fn op(self, resource: &ConfigResource, op: ConfigOp) -> Result<ConfigOp, Error> {
         if op.kind == OpKind::Delete && resource.key(&op.key).is_some() {
             return Ok(ConfigOp { value: None, ..op });
@@ -81,7 +82,7 @@ impl ConfigIntake {
         Ok(ConfigOp { key, kind: op.kind, value: op.value.map(|_| value) })
     }
 
-    /// Whether a step deletes a key that the resource cannot have. Kafka takes that for no change.
+    /// Whether the operation deletes a key that the resource cannot have. Kafka treats such a deletion as a no-op.
     pub fn deletes_nothing(self, resource: &ConfigResource, op: &ConfigOp) -> bool {
         if op.kind != OpKind::Delete {
             return false;
@@ -100,7 +101,7 @@ impl ConfigIntake {
             "max.message.bytes" | "message.max.bytes" if value.parse::<usize>().is_ok_and(|bytes| bytes > most) => {
                 Err(IntakeError::ExceedsRequestSize { key: key.name, value: value.to_owned(), most })
             }
-            // Builds of the lower levels store no other codec.
+            // Versions that predate storage level 3 accept only `producer` as the compression type.
             "compression.type" if !self.has_level3 && key.check(value).is_ok() => Ok("producer".to_owned()),
             // Kafka reads every negative size as no limit.
             "retention.bytes" | "log.retention.bytes" if value.parse::<i64>().is_ok_and(i64::is_negative) => {
@@ -122,14 +123,16 @@ impl ConfigIntake {
     }
 }
 
-/// Kept as an unknown name, `log.retention.hours=8760` would let records go after a week. A name that resembles a
-/// broker key of level 5 is not rejected, since programs of earlier releases may set and delete it.
+/// Returns an error message if the unknown `name` is a mistaken form of a known key. For example, silently accepting
+/// `log.retention.hours=8760` would still delete records after the default of one week. A name that resembles a key of
+/// storage level 5 is accepted, for compatibility with programs that set and delete it.
 fn rejection(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
     let (meant, advice) = misplaced(resource, name, value)?;
     (meant.checked_from() != Some(Level::V5)).then_some(advice)
 }
 
-/// For a key in another unit of time, or of another kind of resource: the key that is meant, and words that say so.
+/// If `name` uses the wrong time unit or belongs to another resource type, returns the intended key and an error
+/// message that recommends it.
 fn misplaced(resource: &ConfigResource, name: &str, value: &str) -> Option<(&'static Key, String)> {
     let in_ms = UNITS.iter().find_map(|(unit, ms)| Some((format!("{}.ms", name.strip_suffix(unit)?), *ms)));
     let (meant, factor) = in_ms.unwrap_or_else(|| (name.replace("internal.segment.", "segment."), 1));
@@ -146,7 +149,7 @@ fn misplaced(resource: &ConfigResource, name: &str, value: &str) -> Option<(&'st
     Some((key, format!("Unknown {} config name: {name}; use {advice}", resource.kind())))
 }
 
-/// Says that no broker key has this name, and which key a person probably means.
+/// Returns the error message for an unknown broker config, with a suggestion if a known key is similar.
 pub fn unknown_setting(name: &str) -> String {
     if let Some((_, advice)) = misplaced(&ConfigResource::Cluster, name, "") {
         return advice;

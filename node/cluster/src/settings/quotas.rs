@@ -1,4 +1,5 @@
-//! The entries that list and change quotas, and the rate of a caller's commands that make or delete logs.
+//! Lists and changes the client quotas that the controller stores (ADR 035). `access` enforces the rates, and
+//! `connections` enforces the limits on connections and channels.
 use std::sync::Arc;
 
 use model::controller::quotas::{QuotaChange, Quotas};
@@ -12,6 +13,8 @@ use crate::access::{AlterConfigs, Caller, DescribeConfigs, Forbidden, Permit};
 use crate::metadata::outcome;
 
 impl ClusterSettings {
+    /// Returns all quotas.
+    ///
     /// # Errors
     /// The caller may not describe the cluster's configs.
     pub fn quotas(&self, caller: &Caller) -> Result<Arc<Quotas>, Forbidden> {
@@ -19,11 +22,11 @@ impl ClusterSettings {
         Ok(self.base.image().quotas().clone())
     }
 
-    /// Makes or rejects each change by itself, and records it in the audit log. `dry_run` only checks the caller's
-    /// right and the storage level.
+    /// Applies or rejects each change independently, and records the successful ones in the audit log. `dry_run` checks
+    /// only the caller's permission and the storage level.
     ///
     /// # Errors
-    /// The caller may not alter the cluster's configs, or the controller's answer is lost.
+    /// The caller may not alter the cluster's configs, or the controller does not respond.
     pub async fn change_quotas(
         &self,
         caller: &Caller,

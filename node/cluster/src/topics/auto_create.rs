@@ -1,6 +1,9 @@
-//! Creates topics on their first use. Duplicate names are merged, at most 64 go into one controller entry, and
-//! meters per connection and per node limit the rate. The caller never waits: the client retries.
-//! Bounded by `WAITING_MAX` names of at most 249 bytes.
+//! Creates topics when a client first uses them (Kafka's `auto.create.topics.enable`).
+//!
+//! One client can name thousands of unknown topics at once, which must not overload the controller. A request therefore
+//! only adds the name to a bounded set, subject to rate limits per connection and per node. A background task creates
+//! the topics in batches. The request does not wait for that task: the client retries until the topic exists, and its
+//! retry queues the name again if the controller was unreachable.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -18,14 +21,14 @@ use super::Topics;
 use crate::AutoCreation;
 use crate::access::{Caller, Create, Meter, Permit, Rate, Throttle};
 
-/// Names that wait for the controller.
+/// The maximum number of topic names that wait to be sent to the controller.
 const WAITING_MAX: usize = 1024;
-/// The limits on new topics for one connection and for the node.
+/// The rate limits on automatic topic creation, for one connection and for the whole node.
 const CONNECTION: Limit = Limit { rate: 20, burst: 100 };
 const NODE: Limit = Limit { rate: 100, burst: 500 };
-/// How long a rejected name is not tried again.
+/// How long requests for a topic name fail immediately after the controller has rejected that name.
 const REFUSED_FOR: Duration = Duration::from_secs(5);
-/// The delay after the controller could not be reached.
+/// The delay before the next batch if the controller could not be reached.
 const PAUSE: Duration = Duration::from_millis(200);
 
 struct Limit {
@@ -36,7 +39,7 @@ struct Limit {
 
 impl Limit {
     fn meter(self) -> Meter {
-        // The first topic of a burst needs no savings.
+        // The meter admits one topic without accumulated credit, so it needs credit for only `burst - 1` topics.
         Meter::new(self.rate * QUOTA_UNIT, Duration::from_millis((self.burst - 1) * 1_000 / self.rate))
     }
 }
@@ -80,6 +83,7 @@ impl PendingTopics {
         AutoCreation::Pending
     }
 
+    /// Returns the next batch of topic names, and marks them as in flight.
     fn take(&self) -> Vec<String> {
         let mut names = self.names.lock();
         let mut taken = Vec::new();
@@ -91,6 +95,7 @@ impl PendingTopics {
         taken
     }
 
+    /// Completes the batch in flight, and remembers the names that the controller has rejected.
     fn settle(&self, refused: Vec<String>) {
         let mut names = self.names.lock();
         names.under_way.clear();
@@ -100,9 +105,9 @@ impl PendingTopics {
 }
 
 impl Topics {
-    /// Asks for a topic on a client's first use. Never waits: names are merged and created in bounded entries, the
-    /// client asks again. `meter` belongs to the client's connection. The name must be legal. Rejected while this node
-    /// hosts as many replicas as its memory is meant for.
+    /// Queues a topic for creation and returns immediately; the client retries until the topic exists. `topic` must be
+    /// a valid name, and `meter` is the rate limiter of the client's connection. The request is rejected while this
+    /// node hosts `limits.partitions_max` replicas or more.
     pub fn auto_create(&self, caller: &Caller, topic: &str, meter: &Meter) -> AutoCreation {
         if !self.base.config.auto_create.enabled
             || !self.base.image().configs().auto_creates_topics(Some(self.base.node_id()))
@@ -119,12 +124,12 @@ impl Topics {
         self.pending.request(topic, partitions, meter, &self.access.throttle_of(caller))
     }
 
-    /// Limits the topics that one connection creates by using them.
+    /// Returns a rate limiter for the topics that one connection creates automatically.
     pub fn auto_create_meter(&self) -> Meter {
         CONNECTION.meter()
     }
 
-    /// Creates the pending topics until `stop`.
+    /// Creates the queued topics in batches until `stop` is signaled.
     pub async fn create_pending(self, stop: Stop) {
         let working = async {
             loop {
@@ -149,7 +154,8 @@ impl Topics {
         let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: true });
         let refused = match self.metadata.control(Permit::node(command)).await.map(|reply| reply.outcome) {
             Ok(Outcome::Created(results)) => {
-                // Missing nodes are no rejection: the client would drop its records while a founder is still starting.
+                // Too few nodes for the replication factor is a temporary condition while a cluster starts. If it
+                // counted as a rejection, the producer would drop its records instead of retrying.
                 let lasts = |error: &Error| error.code != Code::InvalidReplicationFactor;
                 let failed = names.into_iter().zip(results).filter(|(_, result)| result.as_ref().is_err_and(lasts));
                 failed.map(|(name, _)| name).collect()
@@ -165,7 +171,7 @@ impl Topics {
     }
 }
 
-/// A version 4 UUID: random, never zero.
+/// Returns a random version 4 UUID as a topic id. The version bits ensure that it is never zero.
 pub fn random_topic_id() -> TopicId {
     let mut bytes: [u8; 16] = rand::random();
     bytes[6] = (bytes[6] & 0x0f) | 0x40;

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// Shorter than the 100 ms period of a container's CPU limit, which a timer with the same period would not notice.
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 const WINDOW: Duration = Duration::from_secs(8);
-/// The most that one pause of the process counts, so that a single pause never looks like a lack of CPU time.
+/// The maximum delay that one sample contributes, so that a single long pause never looks like CPU starvation.
 const PAUSE_MAX: Duration = Duration::from_millis(1_500);
 /// The disk counts as delayed while a single write has been running this long.
 const WRITE_DELAYED: Duration = Duration::from_millis(500);

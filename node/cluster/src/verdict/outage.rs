@@ -14,7 +14,7 @@ use tokio::sync::{SetOnce, watch};
 #[error("this node is out of service because {0}; connect to another node")]
 pub struct Outage(NodeFault);
 
-/// Tells one connection when an outage of this node requires it to close. Clones share their state.
+/// Tells one connection when it must close because this node is out of service. Clones share their state.
 #[derive(Clone)]
 pub struct OutageWatch {
     verdict: watch::Receiver<Verdict>,

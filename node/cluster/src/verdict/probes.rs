@@ -1,5 +1,6 @@
-//! Tests the link to every other node with a request that is larger than any packet.
-//! The response carries that node's report, which is the only news that a node with a blocked peer port gets.
+//! Tests the link to every other node with a request that is larger than one packet, which detects MTU problems. The
+//! response carries that node's progress report. A node whose peer port is blocked receives no heartbeats, so these
+//! responses are its only source of such reports.
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use node_base::peer::Peers;
 use node_base::peer::link::Failure;
 use node_base::router::{ProgressReport, Router};
 
-/// The rounds from a response to the next probe.
+/// The number of rounds between a response and the next probe.
 const PAUSE_ROUNDS: u32 = 3;
 /// A node is unreachable after this many rounds without a response.
 const UNREACHABLE_ROUNDS: u32 = 10;
@@ -21,7 +22,7 @@ pub(super) struct Probes(BTreeMap<NodeId, Probe>);
 
 #[derive(Default)]
 struct Probe {
-    /// Needs no timeout, because the link fails the request when its connection stays silent.
+    /// The unanswered probe. It needs no timeout, because the link fails the request if its connection stays silent.
     in_flight: Option<BoxFuture<'static, Result<Bytes, Failure>>>,
     silent_rounds: u32,
 }
@@ -43,7 +44,7 @@ impl Probe {
         self.silent_rounds = self.silent_rounds.saturating_add(1);
         if let Some(report) = self.take_response() {
             self.silent_rounds = 0;
-            // The report in a heartbeat is more recent.
+            // If the node's heartbeats arrive, they carry a more recent report than this response.
             if !router.is_alive(node) {
                 router.verdicts().record(node, report);
             }

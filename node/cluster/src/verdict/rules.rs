@@ -1,5 +1,5 @@
-//! Decides this node's verdict from the measurements of each round. Pure.
-//! A verdict changes only after several rounds in a row have contradicted it.
+//! Decides this node's verdict from the measurements of each round, without any I/O. A verdict changes only after
+//! several consecutive rounds have contradicted it, which keeps leaders and clients from moving back and forth.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::NodeId;
@@ -8,18 +8,21 @@ use node_base::router::{NodeFault, Verdict};
 
 use super::survey::Survey;
 
-/// The other nodes need a few seconds to reconnect to a node that has restarted, which is no fault.
+/// A network fault must last for a while, because the other nodes need a few seconds to reconnect after a restart.
 const NETWORK: Hysteresis = Hysteresis { begin_rounds: 8, end_rounds: 2 };
 const HUNG_DISK: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 4 };
-/// A slow node looks better as soon as it has no leaderships, so it has to stay fast for a long time.
+/// A slow node looks healthy as soon as it has given up its leaderships, so it must stay fast for a long time to
+/// recover.
 const SLOWNESS: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 40 };
 const OUTAGE: Hysteresis = Hysteresis { begin_rounds: 3, end_rounds: 2 };
-/// When shared storage stalls, the nodes notice at different times. The first one waits for the verdicts of the others.
+/// When shared storage stalls, the nodes notice at different times. The first node to notice waits longer before it
+/// goes out of service, so that it learns whether the other nodes are affected too.
 const OUTAGE_AMONG_SLOW_NODES: Hysteresis = Hysteresis { begin_rounds: 15, ..OUTAGE };
-/// How long a node without a majority keeps its clients, although it cannot know whether a better node exists.
+/// How many rounds a node that reaches no majority keeps its clients. Afterward it may go out of service, although it
+/// cannot know whether a healthier node exists.
 const ISOLATION_ROUNDS: u32 = 20;
 
-/// What this node knows in one round, apart from the reports.
+/// This node's own observations in one round, in addition to the progress reports in the `Survey`.
 #[derive(Clone, Copy)]
 pub(super) struct Observation {
     pub is_disk_hung: bool,
@@ -54,10 +57,13 @@ impl Rules {
         // After an isolation, heartbeats resume before the probes do. An outage must not begin in between.
         let is_reconnecting =
             network == Some(NodeFault::Isolated) && observation.heartbeats_reach_majority && !self.outage.is_active();
-        // The verdict on the disk outlasts the hung write. That delay may prolong an outage, but must not begin one.
+        // A confirmed disk fault outlasts the hung write. That delay may prolong an outage, but must not begin one.
         let is_disk_unusable = hung_disk.is_some() && (observation.is_disk_hung || self.outage.is_active());
         let serves_nothing = is_disk_unusable || !(observation.logs_work || is_reconnecting);
         let is_isolated = self.rounds_without_majority >= ISOLATION_ROUNDS && !planted::is(Bug::IsolationIgnored);
+
+        // Going out of service helps only if clients have a healthy majority to move to. An isolated node cannot know
+        // whether one exists, and assumes so after `ISOLATION_ROUNDS`.
         let outage = failure.filter(|_| serves_nothing && (is_isolated || survey.has_healthy_majority()));
         let may_be_shared = is_disk_unusable && !is_isolated && !has_faster_majority(survey, NodeFault::DiskSlow);
         let outage = self.outage.update(outage, if may_be_shared { OUTAGE_AMONG_SLOW_NODES } else { OUTAGE });
@@ -71,6 +77,7 @@ impl Rules {
     }
 }
 
+/// Classifies this round's network fault. A node whose probes work in both directions with a majority has none.
 fn network_fault(survey: &Survey, observation: Observation) -> Option<NodeFault> {
     if survey.is_linked_to_majority() {
         None

@@ -1,4 +1,4 @@
-//! What the reports of all nodes say together: which links work, and which node could lead. Pure.
+//! Combines the progress reports of all nodes to determine which links work and which node could lead. Does no I/O.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{GroupId, NodeId};
@@ -8,7 +8,7 @@ pub(super) struct Survey {
     pub me: NodeId,
     /// The nodes that count toward a majority of the cluster.
     pub nodes: BTreeSet<NodeId>,
-    /// The valid reports, including this node's. A node that is down has none.
+    /// The current progress reports, including this node's. A node that is down has none.
     pub reports: BTreeMap<NodeId, ProgressReport>,
 }
 

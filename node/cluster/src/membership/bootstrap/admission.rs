@@ -33,7 +33,7 @@ pub(super) enum Rejection {
     Controller(controller::Error),
 }
 
-/// Registers the node that `joiner` describes, or returns the reason against it.
+/// Registers a joining node with the controller. The inner error says why the node may not join.
 ///
 /// # Errors
 /// The controller cannot be reached.
@@ -46,7 +46,8 @@ pub(super) async fn register(
         return Ok(Err(Rejection::AddressInUse { address: joiner.address.clone(), owner }));
     }
     match run(cluster, Command::RegisterNode(registration.clone())).await? {
-        // Only an empty directory asks to join, so the node has lost its previous data.
+        // The node id is registered with another data directory. Only a node with an empty directory asks to join, so
+        // either the node has lost its data, or two nodes use the same id.
         Err(rejection) if rejection.code == Code::DuplicateRegistration => {}
         result => return Ok(result.map_err(Rejection::Controller)),
     }
@@ -62,7 +63,8 @@ async fn run(cluster: &Cluster, command: Command) -> Result<Result<(), controlle
     Ok(outcome::node(cluster.metadata().control(Permit::node(command)).await?.outcome)?.map(drop))
 }
 
-/// The other live node that the joiner's peer address leads to. An inquiry also recognizes an alias of its address.
+/// Returns the id of another live node that owns the joining node's peer address. If no live member has exactly that
+/// address, this function connects to it, which also detects a different name for a member's address.
 async fn address_owner(cluster: &Cluster, joiner: &Member) -> Option<NodeId> {
     let members = cluster.peers.directory().members();
     let listed = members.iter().find(|member| member.address == joiner.address && cluster.is_alive(member.node));
@@ -77,6 +79,8 @@ async fn inquire(cluster: &Cluster, address: &str) -> Option<Hello> {
     cluster.peers.connector().inquire(address).await.ok().map(|testimony| testimony.hello)
 }
 
+/// Checks that an empty data directory may replace the registered one of `node`. The previous process must be gone, and
+/// each of its partitions must have a live majority without it.
 async fn check_replacement(cluster: &Cluster, node: NodeId) -> Result<(), Rejection> {
     let registered = cluster.image().nodes.get(&node).map(|registered| registered.store);
     if let Some(address) = cluster.peers.directory().address(node)
@@ -89,7 +93,7 @@ async fn check_replacement(cluster: &Cluster, node: NodeId) -> Result<(), Reject
         return Err(Rejection::RecentlyHeard(node));
     }
 
-    // The controller needs no check, because it commits the replacement without the node.
+    // The controller's own group needs no check: it can commit the replacement only if it has a majority.
     let image = cluster.image();
     let mut partitions = image.groups_of_node(node);
     match partitions.find(|(_, _, partition)| !has_live_majority_without(cluster, partition, node)) {
@@ -100,7 +104,8 @@ async fn check_replacement(cluster: &Cluster, node: NodeId) -> Result<(), Reject
     }
 }
 
-/// During a reassignment, the voters may be the original replicas, the target replicas, or both.
+/// Whether the partition has a leader and a majority of live, in-sync replicas without `node`. During a reassignment,
+/// the voters may be the original replicas, the target replicas or both, so both sets need a majority.
 fn has_live_majority_without(cluster: &Cluster, partition: &Partition, node: NodeId) -> bool {
     let behind = cluster.replicas().behind(partition.group);
     let is_live = |replica: &ReplicaId| {

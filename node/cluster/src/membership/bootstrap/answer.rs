@@ -1,4 +1,5 @@
-//! The called side of founding and joining: answers probes, takes part in a founding once, takes joiners in.
+//! The server side of the bootstrap protocol. It responds to probes, accepts the creation of a new cluster from the
+//! initial node with the lowest id, and registers joining nodes.
 use model::controller::Registration;
 use node_base::peer::directory::Registry;
 use node_base::peer::hello::Hello;
@@ -12,10 +13,10 @@ use super::{Bootstrap, Error, Roster};
 const REGISTRATION_BYTES_MAX: usize = 64 << 10;
 
 impl Bootstrap {
-    /// Answers a bootstrap request.
+    /// Handles a bootstrap request from another node.
     ///
     /// # Errors
-    /// This node cannot serve the request, or not yet.
+    /// The request is invalid or contradicts this node's state, or this node cannot serve it yet.
     pub async fn answer(&self, from: Hello, request: BootstrapRequest) -> Result<BootstrapResponse, Error> {
         match request {
             BootstrapRequest::Probe => Ok(BootstrapResponse::Seen(self.seen())),
@@ -27,6 +28,7 @@ impl Bootstrap {
         }
     }
 
+    /// Builds the response to a probe: this node's cluster, if it has one, and the nodes that it has discovered.
     fn seen(&self) -> Seen {
         let me = self.me();
         let cluster = self.directory().cluster();
@@ -43,7 +45,7 @@ impl Bootstrap {
         Seen { me, cluster, expect: self.config.bootstrap_expect, sees, founding, storage }
     }
 
-    /// Accepts a founding that another node decided. Returns once the roster is on disk.
+    /// Becomes an initial node of the cluster that another node has created. Returns once the roster is on disk.
     pub(super) fn take_part(&self, founding: &Founding) -> Result<(), Error> {
         let me = self.me();
         if self.config.cluster_id.as_ref().is_some_and(|configured| *configured != founding.cluster) {
@@ -53,7 +55,7 @@ impl Bootstrap {
         if !named || founding.founders.len() != self.config.bootstrap_expect as usize {
             return Err(Error::NotFounder(me.node));
         }
-        // The lowest founder repeats the founding after each of its starts.
+        // The initial node with the lowest id repeats its announcement after every restart, so log only the first one.
         if self.directory().cluster().is_none() {
             tracing::info!(
                 cluster = founding.cluster,
@@ -64,13 +66,14 @@ impl Bootstrap {
         self.begin(founding)
     }
 
-    /// Raises the directory's storage level before it stores the roster, since the first entry may need that level.
+    /// Records a new cluster in the data directory. The storage level is raised before the roster is stored, because
+    /// the controller's first log entry may already need that level.
     pub(super) fn begin(&self, founding: &Founding) -> Result<(), Error> {
         self.raise_storage(founding.storage)?;
         self.decide(Roster::founded(&self.me(), founding))
     }
 
-    /// Registers a joining node with the controller. A rejection is a response, not an error.
+    /// Registers a joining node with the controller. If the node may not join, the response carries the reason.
     async fn register_joiner(&self, from: &Hello, joining: Joining) -> Result<BootstrapResponse, Error> {
         let cluster_id = self.directory().cluster().ok_or(Error::NoCluster)?;
         let cluster = self.cluster.get().ok_or(Error::NoCluster)?;

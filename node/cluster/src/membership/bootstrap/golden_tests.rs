@@ -1,4 +1,4 @@
-//! The stored bytes of the roster (`tests/golden.rs`).
+//! Checks that the stored encoding of the roster does not change (see `tests/golden.rs`).
 use model::{NodeId, ReplicaId, StoreId};
 use node_base::peer::directory::Member;
 use storage::codec;

@@ -1,4 +1,6 @@
-//! The roster: to which cluster this directory belongs, and how its controller replica begins. One durable row.
+//! The roster is one durable record in the data directory. It says which cluster the directory belongs to, and how the
+//! node starts its replica of the controller. This file also stores the directory's storage level, and the mark that
+//! forbids further use of the directory.
 use model::ReplicaId;
 use node_base::peer::directory::Member;
 use node_base::peer::messages::{Founding, Joined};
@@ -6,24 +8,24 @@ use serde::{Deserialize, Serialize};
 
 use super::{Bootstrap, Error};
 
-/// How the controller's Raft group begins on this node.
+/// The parameters with which this node starts its replica of the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerStart {
-    /// This node's replica.
+    /// This node's replica of the controller.
     pub replica: ReplicaId,
-    /// All replicas, on the founders only.
+    /// The controller's initial voters, or `None` on a node that joined an existing cluster.
     pub founders: Option<Vec<ReplicaId>>,
 }
 
-/// What a directory remembers of its cluster.
+/// The cluster membership that a data directory has recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     pub cluster: String,
     /// This node's replica of the controller.
     pub replica: ReplicaId,
-    /// The founders, if this node is one of them.
+    /// The cluster's initial nodes. Empty if this node joined later.
     pub founders: Vec<Member>,
-    /// The members at founding or joining. Their addresses serve until the image arrives.
+    /// The members at the time when this node became one. Their addresses are used until the metadata is available.
     pub members: Vec<Member>,
 }
 
@@ -42,7 +44,7 @@ impl Roster {
         Self { cluster, replica, founders: Vec::new(), members }
     }
 
-    /// How the controller's Raft group begins on this node.
+    /// Returns the parameters with which this node starts its replica of the controller.
     pub fn start(&self) -> ControllerStart {
         let mut founders: Vec<ReplicaId> =
             self.founders.iter().map(|founder| ReplicaId::new(founder.node, 1)).collect();
@@ -52,13 +54,13 @@ impl Roster {
 }
 
 impl Bootstrap {
-    /// Remembers for good that this directory must not be used any more.
+    /// Permanently marks this data directory as unusable, and records the reason.
     pub fn condemn(&self, reason: &str) -> Result<(), storage::Error> {
         storage::identity::condemn(self.engine.as_ref(), reason)
     }
 
-    /// Records in the directory that it uses this level of `storage.version`. Older builds then reject the directory,
-    /// and this node rejects their connections.
+    /// Records in the data directory that it uses this level of `storage.version`. Versions that do not support the
+    /// level then cannot open the directory or connect to this node.
     ///
     /// # Errors
     /// The storage engine fails.
@@ -70,7 +72,8 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Stores `roster` durably. Fails if the directory has a different one.
+    /// Stores `roster` durably and wakes the task that waits for a cluster. Storing the same decision again has no
+    /// effect. Fails if the data directory already has a roster with another cluster id or other initial nodes.
     pub(super) fn decide(&self, roster: Roster) -> Result<(), Error> {
         let mut state = self.state.lock();
         match &state.roster {

@@ -1,6 +1,9 @@
-//! The calling side of bootstrap: probes the seeds until this node belongs to a cluster.
-//! The founder with the lowest id decides, once all expected founders see exactly each other with empty directories.
-//! Any node may restart at any point, because a decision is on disk before it is announced.
+//! The client side of the bootstrap protocol: probes the seeds until this node belongs to a cluster.
+//!
+//! If a seed belongs to a cluster, this node joins it. Otherwise, the initial node with the lowest id creates the
+//! cluster, once all expected nodes have empty data directories and have discovered exactly each other. Any node may
+//! restart at any point, because the decision is on disk before it is announced. Later, this file refreshes the
+//! members' addresses whenever this node knows no controller leader.
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -18,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::{Bootstrap, Error, Roster};
 use crate::Cluster;
 
-/// Between two rounds of probes.
+/// The delay between two rounds of probes.
 const ROUND: Duration = Duration::from_millis(150);
 /// The delay after a rejection. Most rejections need an operator, but a node that lost its directory is accepted as
 /// soon as its previous process counts as gone.
@@ -30,16 +33,17 @@ impl Bootstrap {
     /// Waits until this node belongs to a cluster, and returns its roster.
     ///
     /// # Errors
-    /// The store failed, or the configuration contradicts the directory.
+    /// The storage engine fails, or this node's configuration contradicts the cluster that it is to be part of.
     pub async fn settle(self: &Arc<Self>) -> Result<Roster, Error> {
         loop {
+            // Subscribe before reading the roster, so that a decision in between is not missed.
             let decided = self.decided.notified();
             if let Some(roster) = self.state.lock().roster.clone() {
                 self.membership.send_replace(Membership::Seeking("waiting for the controller".to_owned()));
                 return Ok(roster);
             }
             let round = match self.round().await {
-                // The deciding founder reached this node during the round.
+                // Another initial node announced the new cluster during this round, so the error is irrelevant.
                 Err(_) if self.state.lock().roster.is_some() => continue,
                 round => round?,
             };
@@ -51,7 +55,8 @@ impl Bootstrap {
                     self.membership.send_replace(Membership::Refused(reason));
                     REFUSED_ROUND
                 }
-                // The node has a cluster, and is a member once its image is current.
+                // The roster is stored, and the next iteration returns it. The node reports itself as a member only
+                // later, once its metadata image is current.
                 Membership::Member => continue,
                 other => {
                     self.membership.send_replace(other);
@@ -62,7 +67,7 @@ impl Bootstrap {
         }
     }
 
-    /// Probes the seeds once and acts on their answers.
+    /// Probes the seeds once, and acts on their responses.
     async fn round(&self) -> Result<Membership, Error> {
         let others = self.others();
         if others.is_empty() && self.config.bootstrap_expect == 1 {
@@ -75,11 +80,11 @@ impl Bootstrap {
         })
     }
 
-    /// Joins, founds or keeps waiting, depending on the answers of the seeds.
+    /// Joins a cluster, creates one or keeps waiting, depending on the responses of the seeds.
     async fn act_on_probes(&self, answers: Vec<(String, Seen)>) -> Result<Membership, Error> {
         if let Some((address, seen)) = answers.iter().find(|(_, seen)| seen.cluster.is_some()) {
             return match seen.founding.as_ref().filter(|founding| self.is_founder(founding)) {
-                // The cluster is founded, but the deciding founder has not reached this node yet.
+                // This node is an initial node of the seed's cluster, but has not received the announcement yet.
                 Some(founding) => self.take_part(founding).map(|()| Membership::Member),
                 None => self.join(address, seen).await,
             };
@@ -100,21 +105,22 @@ impl Bootstrap {
         founding.founders.iter().any(|founder| founder.node == me.node && founder.store == me.store)
     }
 
-    /// The seeds without this node itself.
+    /// Returns the addresses of the seeds, except this node's own.
     fn others(&self) -> Vec<String> {
         let me = self.me().address;
         let bound = format!("{}:{}", self.config.listeners.peer.bind.ip(), self.ports.peer);
         self.config.seeds.iter().filter(|seed| **seed != me && **seed != bound).cloned().collect()
     }
 
-    /// Returns the answers, and the error of one seed that failed. A rejection is preferred to silence.
+    /// Probes all `addresses`, and returns the responses and one error message. A rejection is reported in preference
+    /// to an unreachable seed, because it tells the operator more.
     async fn probe(&self, addresses: &[String]) -> (Vec<(String, Seen)>, Option<String>) {
         let asked = addresses.iter().map(|address| async move {
             match self.peers.bootstrap(address, &BootstrapRequest::Probe).await {
                 Ok((hello, BootstrapResponse::Seen(mut seen), mine)) if hello.node != self.directory().node() => {
                     self.state.lock().my_ip = Some(mine);
                     self.tell_address();
-                    // The identity comes from the hello; the seed address is known to work.
+                    // Take the seed's identity from the handshake, and keep the address that has just worked.
                     seen.me = Member { node: hello.node, store: hello.store, address: address.clone() };
                     Ok(Some((address.clone(), seen)))
                 }
@@ -132,7 +138,8 @@ impl Bootstrap {
         (answers.into_iter().flatten().flatten().collect(), why)
     }
 
-    /// Founds the cluster if this node is the founder with the lowest id and all founders see the same nodes.
+    /// Creates the cluster if all expected initial nodes have discovered the same set of nodes, and this node has the
+    /// lowest id. Otherwise, returns what this node is waiting for.
     fn gather(&self, sees: &BTreeMap<NodeId, Seen>, expect: u32) -> Result<Membership, Error> {
         let me = self.me();
         let mut founders: Vec<NodeId> = sees.keys().copied().chain([me.node]).collect();
@@ -160,6 +167,8 @@ impl Bootstrap {
                 "found all {expect} initial nodes; waiting for the node with the lowest id to bootstrap the cluster"
             )));
         }
+
+        // The cluster starts at the highest storage level that all initial nodes support.
         let members = sees.values().map(|seen| seen.me.clone()).chain([me]).collect();
         let known = sees.values().map(|seen| seen.storage).chain([self.directory().formats().storage]);
         self.found(members, known.min().unwrap_or_default()).map(|()| Membership::Member)
@@ -172,7 +181,8 @@ impl Bootstrap {
         self.begin(&Founding { cluster, founders, storage })
     }
 
-    /// Announces the founding until every other founder has it on disk. Only the deciding founder does this.
+    /// Announces the new cluster until every other initial node has stored it. Does nothing unless this node is the
+    /// initial node with the lowest id.
     pub async fn tell_founders(self: Arc<Self>, roster: Roster) {
         let me = self.directory().node();
         if roster.founders.iter().map(|founder| founder.node).min() != Some(me) {
@@ -224,9 +234,9 @@ impl Bootstrap {
         }
     }
 
-    /// While the controller has no leader here, asks the other nodes who the members are now, and where. Their
-    /// addresses may have changed, or all voters that this node knows may have been replaced. A replica that a
-    /// recovery has frozen gets no metadata either, even if another node leads the controller.
+    /// Asks the other nodes for the current members and their addresses, whenever this node receives no metadata from a
+    /// controller leader. The addresses may have changed, or all voters that this node knows may have been replaced.
+    /// This also applies while a disaster recovery has frozen this node's controller replica. Never returns.
     pub async fn refresh_members(self: Arc<Self>) {
         loop {
             sleep(REFRESH).await;
@@ -258,7 +268,8 @@ impl Bootstrap {
     }
 }
 
-/// The nodes of which one process has answered while a third node hears another. The one that answered may be a clone.
+/// Returns the nodes that seem to run twice: one process has responded to this node, while a third node has recently
+/// heard from a different process with the same node id. The process that responded may be a clone.
 fn contested_nodes(testimonies: &[Testimony]) -> BTreeSet<NodeId> {
     let is_contested = |hello: &&Hello| testimonies.iter().any(|other| other.has_heard_rival(hello, PAUSE_TIMEOUT));
     testimonies.iter().map(|testimony| &testimony.hello).filter(is_contested).map(|hello| hello.node).collect()
