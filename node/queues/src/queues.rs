@@ -1,22 +1,40 @@
-//! Declares queues, streams, exchanges and policies, and routes published messages, for every protocol. A queue is a
-//! topic with one partition. The `delivery` module appends and delivers its messages.
+//! Implements RabbitMQ's model (virtual hosts, exchanges, queues, streams, bindings and policies) on top of replicated
+//! logs, for every protocol.
 //!
-//! # Topology and routing
-//! Exchanges, queues and bindings are part of the metadata image (`model::controller::topology`), so every node routes
-//! messages locally (`publication`). Because its image may be stale, a node checks with the controller before it
-//! reports a message as unroutable. One controller command creates both a queue and its topic.
+//! A queue is a topic with one partition, and that partition is a Raft group. The crate `node_delivery` appends the
+//! messages of a queue and delivers them; its glossary also applies here. This module decides which queues exist, and
+//! which of them receive a published message. The type `Queue` also describes every kind of stream: a RabbitMQ stream,
+//! a Redis stream, a JetStream stream, or a NATS key-value bucket.
 //!
-//! Declaring an existing queue can race with the deletion of that queue as unused (ADR 046). Either the queue's leader
-//! renews the queue, or the declaration waits for the deletion and creates a new queue (`topology`).
+//! The controller stores all definitions, and each node has a copy of them in its *metadata image*. A node therefore
+//! routes messages without a request to another node. Because the image can lag behind the controller, the node checks
+//! with the controller before it reports a message as unroutable.
+//!
+//! # Components
+//!
+//! [`Queues`] creates these components and gives access to them:
+//!
+//! - [`QueueTopology`] (`topology`) declares, finds and deletes virtual hosts, exchanges, queues, bindings and
+//!   policies.
+//! - [`QueueReports`] (`topology::report`) lists and declares the same objects in the types of the HTTP API.
+//! - [`QueueDeletion`] (`deletion`) deletes a queue for a client, with the conditions `if-unused` and `if-empty`.
+//! - [`StreamLogs`] (`streams`) finds, creates and deletes the logs that store Redis keys.
+//! - [`QueueHistory`] (`history`) deletes settled messages when an operator asks for it or disk space is low.
+//! - [`QueueInspection`] (`inspection`) shows messages to operators without consuming them.
+//! - [`QueueRestore`] (`restore`) creates a stream, and loads it from a backup.
+//!
+//! The remaining operations are methods of [`Queues`] itself:
+//!
+//! - `publication` validates, routes and sends a published message. `headers` lets exchanges read its headers.
+//! - `replies` implements RabbitMQ's direct reply-to.
+//! - `operate` purges a queue or moves its cursor, and `redrive` moves dead letters back to their queues.
+//! - `engine` connects this module to `node_delivery`, and serves the requests of other nodes.
 //!
 //! # Disk space
-//! Retention never passes a message that the queue's cursor needs, whereas DeleteRecords settles the messages that it
-//! deletes. So that one old message cannot pin the whole log, `log::compact` relocates the needed messages once that
-//! frees half of the bytes. A node that is low on disk space asks the leaders of its queues to delete their oldest
-//! settled messages early (`history`).
 //!
-//! # Inspection
-//! `entries` shows operators a Redis stream, a JetStream stream or a bucket as the clients of that protocol see it.
+//! Retention never deletes a message that the queue's cursor still needs. Kafka's DeleteRecords does, and thereby
+//! settles the message. So that one old unsettled message cannot keep the whole log on disk, the log compaction in
+//! `node_cluster` relocates the unsettled messages once that frees half of the log's bytes.
 mod deletion;
 mod engine;
 pub mod headers;
@@ -62,10 +80,11 @@ pub use topology::{
     await_first_leader,
 };
 
-/// The RabbitMQ version that is reported to clients and tools. Some require a minimum, or enable features by it.
+/// The RabbitMQ version that the server reports to clients and tools. Some of them require a minimum version, or choose
+/// their features by the version.
 pub const RABBITMQ_VERSION: &str = "4.3.0";
 
-/// A handle on the queues, exchanges and bindings; cheap to clone.
+/// Assembles the queue components of a node, and gives access to them. Cheap to clone.
 #[derive(Clone)]
 pub struct Queues(Arc<Inner>);
 

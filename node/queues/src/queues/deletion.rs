@@ -1,5 +1,13 @@
-//! Deletes a queue for a client, which may name conditions. Invariant: dead letters that can leave the queue do so
-//! before it goes.
+//! Deletes a queue for a client (`queue.delete`), or because the connection that owns the queue has closed.
+//!
+//! `QueueTopology` can delete a queue with one controller command, but the controller knows nothing about the queue's
+//! consumers and messages. [`QueueDeletion`] therefore first asks the queue's leader for its counts. It waits until the
+//! pending dead letters have reached their target queues, because the deletion would discard them. It then checks the
+//! conditions `if-unused` and `if-empty`, checks that the queue is not a sealed stream, and proposes the deletion.
+//!
+//! The check and the deletion are not atomic: a message that arrives between them is deleted with the queue. If the
+//! dead letters make no progress for `LETTERS_STUCK`, the deletion proceeds without them, unless `if-empty` is set. If
+//! the leader does not respond, `delete_queue_if` fails and the queue remains.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,16 +19,19 @@ use tokio::time::{Instant, sleep};
 
 use super::{ConsumeError, QueueCounts, QueueTopology, TopologyFailure};
 
-/// How long a deletion waits for the next dead letter to leave; enough for a target's change of leader.
+/// How long a deletion waits for the number of pending dead letters to decrease. The timeout is long enough for a
+/// target queue to elect a new leader.
 const LETTERS_STUCK: Duration = Duration::from_secs(5);
-/// How often the dead letters are counted meanwhile.
+/// The interval at which a waiting deletion counts the pending dead letters.
 const LETTERS_CHECK: Duration = Duration::from_millis(10);
 
+/// The conditions `if-unused` and `if-empty` of AMQP's `queue.delete`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DeleteIf {
-    /// The queue has no consumer of any protocol.
+    /// Delete the queue only if it has no consumer of any protocol.
     pub unused: bool,
-    /// The queue has no messages but those that consumers hold.
+    /// Delete the queue only if it has no ready messages, delayed messages or pending dead letters. Unacknowledged
+    /// messages do not count.
     pub empty: bool,
 }
 
@@ -38,7 +49,7 @@ pub enum NotDeleted {
     Topology(#[from] TopologyFailure),
 }
 
-/// Deletes queues under the conditions that a client names.
+/// Deletes queues, after checking the client's conditions and waiting for pending dead letters.
 #[derive(Clone)]
 pub struct QueueDeletion {
     cluster: Cluster,
@@ -51,18 +62,20 @@ impl QueueDeletion {
         Self { cluster, delivery, topology }
     }
 
-    /// Deletes the queue if it meets the conditions, and returns the number of its ready messages.
+    /// Deletes the queue if it meets `conditions`, and returns the number of ready messages that it had.
     pub async fn delete_queue_if(
         &self,
         caller: &Caller,
         queue: &Permit<Configure, Arc<Queue>>,
         conditions: DeleteIf,
     ) -> Result<u64, NotDeleted> {
-        // The conditions would not outlast a wait for a quota or for the election of a controller.
+        // Wait for the caller's rate quota and for a controller leader before checking the conditions. Otherwise, the
+        // queue could gain consumers or messages during a long wait between the check and the deletion.
         self.cluster.access().throttle_of(caller).mutate().await;
         if (conditions.unused || conditions.empty) && !Box::pin(self.cluster.check_image_anew()).await {
             return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()).into());
         }
+
         let counts = self.counts_after_letters(queue).await?;
         if conditions.unused && (counts.consumers > 0 || self.has_other_consumers(queue).await?) {
             return Err(NotDeleted::InUse(Arc::clone(queue)));
@@ -71,11 +84,13 @@ impl QueueDeletion {
             return Err(NotDeleted::NotEmpty(Arc::clone(queue)));
         }
 
+        // The caller has already been throttled above, so the node deletes the queue under its own identity.
         self.delete_for_client(&Caller::owner(), queue).await?;
         Ok(counts.ready)
     }
 
-    /// Deletes the queue without counting, unless its kind forbids that to RabbitMQ's clients.
+    /// Deletes the queue without asking its leader, and so without waiting for pending dead letters. Fails for the
+    /// kinds of log that RabbitMQ clients must not delete, such as a NATS bucket or a sealed JetStream stream.
     pub async fn delete_for_client(
         &self,
         caller: &Caller,
@@ -87,7 +102,8 @@ impl QueueDeletion {
         Ok(self.topology.delete_this_queue(queue).await?)
     }
 
-    /// Brings this node's image up to date if another node may have sealed the stream.
+    /// Refreshes the metadata image if `queue` is a JetStream stream or a bucket. A client of another node may just
+    /// have sealed the stream, which forbids its deletion.
     pub(super) async fn learn_seal(&self, queue: &Queue) -> Result<(), TopologyFailure> {
         if queue.kind().has_subjects() && !Box::pin(self.cluster.check_image()).await {
             return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()));
@@ -95,7 +111,8 @@ impl QueueDeletion {
         Ok(())
     }
 
-    /// Deletes the exclusive queue of a connection that has ended.
+    /// Deletes an exclusive queue whose connection has closed, after waiting for its pending dead letters. The queue is
+    /// deleted even if its leader does not respond.
     pub async fn delete_owned(&self, queue: &Arc<Queue>) -> Result<(), TopologyFailure> {
         if self.topology.rules(queue).arguments.dead_letter_exchange.is_some() {
             let _deleted_anyway = self.counts_after_letters(queue).await;
@@ -111,7 +128,8 @@ impl QueueDeletion {
         })
     }
 
-    /// Counts the messages once the queue's dead letters have left, or have stopped getting fewer.
+    /// Waits until the queue has no pending dead letters, or until their number has not decreased for `LETTERS_STUCK`.
+    /// Returns the queue's counts at that time.
     async fn counts_after_letters(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
         let mut fewest = u64::MAX;
         let mut moved = Instant::now();

@@ -1,4 +1,8 @@
-//! What the room `delivery` needs to know of exchanges and policies, and the requests that other nodes send it.
+//! Connects this module to `node_delivery`, which stores and delivers the messages.
+//!
+//! The leader of a queue needs exchanges and policies, for example to route a dead letter, but `node_delivery` cannot
+//! depend on this crate. It declares the trait `Topology` instead, which this file implements. This file also starts
+//! the delivery loops, and decodes the queue requests that other nodes send.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,7 +24,8 @@ impl Topology for Queues {
         self.topology().rules(queue).arguments
     }
 
-    /// Leaves out the queues that would close a cycle. Empty if the exchange is missing.
+    /// Omits each queue that would complete a dead-letter cycle. Returns no queues if the dead-letter exchange is not
+    /// configured or does not exist.
     fn route_dead_letter(
         &self,
         queue: &Queue,
@@ -36,7 +41,7 @@ impl Topology for Queues {
             None => own.iter().map(AsRef::as_ref).collect(),
         };
 
-        // As in RabbitMQ, a headers exchange sees the headers that record this death.
+        // As in RabbitMQ, a headers exchange matches against the headers of the dead letter, which include `x-death`.
         let letter = content.dead(death, exchange, rules.dead_letter_routing_key.as_deref());
         let headers = MessageHeaders(letter.properties.read());
         let route =
@@ -63,12 +68,13 @@ impl Topology for Queues {
 }
 
 impl Queues {
-    /// Runs the engine's loops until the node stops.
+    /// Runs the delivery supervisor, which serves this node's replicas of queues and streams, until the node stops.
     pub async fn keep_queues(self) {
         self.0.delivery.clone().supervise(Arc::new(self)).await;
     }
 
-    /// Serves a request from another node.
+    /// Serves a request from another node. A direct reply goes to a local mailbox, and `node_delivery` handles every
+    /// other request.
     pub fn serve_queue(
         &self,
         from: NodeId,

@@ -1,8 +1,9 @@
-//! Presents a message's AMQP headers and properties to the routing in `model::exchange`.
+//! Lets the routing code in `model::exchange`, which does not know AMQP's encoding, read the headers and properties of
+//! a message. Headers exchanges match on these values, and hash exchanges can hash them.
 use model::exchange::{ArgValue, Headers};
 use wire::amqp::{Properties, ShortStr, Value};
 
-/// Properties that routing may read.
+/// The AMQP properties of a message, including its headers, in the form that exchanges read during routing.
 pub struct MessageHeaders(pub Properties);
 
 impl Headers for MessageHeaders {
@@ -21,7 +22,8 @@ impl Headers for MessageHeaders {
     }
 }
 
-/// Converts a value to the form in which bindings compare it.
+/// Converts an AMQP field value to the form in which bindings compare values. Integers of different widths become
+/// equal, and so do a string and a byte array with the same bytes.
 pub fn argument(value: &Value) -> ArgValue {
     match value {
         Value::Void => ArgValue::Void,

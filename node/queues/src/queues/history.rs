@@ -1,6 +1,16 @@
-//! A queue's history: the settled messages that its log keeps for replay. It gives way when an operator trims the
-//! queue, or when a disk that holds it is nearly full. The node that is short of space chooses; the leader deletes.
-//! Invariant: without `force`, history goes only if every coordinator has confirmed that no group has commits on it.
+//! Measures and deletes the *history* of queues: the settled messages that a queue's log keeps so that they can be
+//! replayed.
+//!
+//! History normally remains until retention deletes it, but it must not cause a full disk. [`QueueHistory`] deletes it
+//! early in three cases: an operator trims a queue, a node's disk is nearly full, or a disk quota is nearly reached
+//! (`tenants`). A node that is low on space computes how many bytes it needs (`shortage`), and selects the oldest
+//! history among its replicas. It then asks the leader of each selected queue to trim the log, which frees the space on
+//! all replicas. History is measured in *stretches*, which are consecutive ranges of a log.
+//!
+//! Kafka clients can read a queue's topic, and may still need the settled messages. Unless an operator forces a trim,
+//! history is therefore deleted only after every group coordinator has confirmed that no consumer group has committed
+//! offsets on the topic. If the controller or a coordinator does not respond, nothing is deleted: an operator's trim
+//! fails, and the background tasks log a warning and try again.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,11 +40,11 @@ use self::shortage::{Sample, bytes_to_delete};
 mod shortage;
 pub(super) mod tenants;
 
-/// The time between two checks of the free space.
+/// The interval between two checks of the free disk space, or of the disk quotas.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a trim, in which the local replicas learn of it from their leaders.
+/// The delay after a trim, which lets this node's replicas learn of the trim before the space is measured again.
 const TRIM_DELAY: Duration = Duration::from_secs(3);
-/// Queues that are trimmed at the same time.
+/// The number of queues that are trimmed concurrently.
 const TRIMS_AT_ONCE: usize = 8;
 
 /// The result of trimming a queue.
@@ -47,7 +57,7 @@ pub struct Trimmed {
     pub history_bytes_after: u64,
 }
 
-/// Why a queue was not trimmed.
+/// The reason why a queue's history was not deleted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotTrimmed {
     #[error(
@@ -85,7 +95,8 @@ impl QueueHistory {
         Self { cluster, log, delivery }
     }
 
-    /// The bytes of a queue's history on each replica. A stream settles nothing, and so has none.
+    /// Asks the queue's leader how many bytes of history each replica stores. A stream has no history, because its
+    /// messages are never settled.
     pub async fn bytes(&self, queue: &Queue) -> Result<u64, PeerCallError> {
         if queue.is_stream() {
             return Ok(0);
@@ -93,12 +104,14 @@ impl QueueHistory {
         self.cluster.call_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
     }
 
+    /// Serves the request that [`Self::bytes`] sends. Fails unless this node leads the queue.
     #[doc(hidden)]
     pub fn history_bytes_here(&self, queue: GroupId) -> Result<u64, RemoteError> {
         Ok(self.log.current_leader(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
     }
 
-    /// Deletes a queue's history. `force` also deletes history that Kafka's clients may want to read.
+    /// Deletes a queue's history. Without `force`, the trim fails if other clients, such as Kafka consumer groups, may
+    /// still read the history. With `force`, the caller needs the permission to delete the queue's topic.
     pub async fn trim(
         &self,
         caller: &Caller,
@@ -124,6 +137,7 @@ impl QueueHistory {
             match self.delivery.consumers().cursors_of(&Permit::node(StreamHandle::from_queue(Arc::clone(queue)))).await
             {
                 Ok(cursors) if !cursors.is_empty() => return Err(NotTrimmed::Shared("the queue has named cursors")),
+                // Named cursors cannot exist below the storage level that introduces them.
                 Ok(_) | Err(StreamError::Level(_)) => {}
                 Err(_) => return Err(NotTrimmed::GroupsUnknown),
             }
@@ -136,7 +150,8 @@ impl QueueHistory {
         Ok(Trimmed { history_bytes_before, history_bytes_after: self.bytes(queue).await? })
     }
 
-    /// Deletes history while this node's disk has less than 1.5 times its floor free. Never returns.
+    /// Deletes history whenever this node's free disk space is below 1.5 times `storage.disk_free_bytes_min`. Never
+    /// returns.
     pub async fn reclaim_when_disk_is_low(self) {
         let floor = self.cluster.config.storage.disk_free_bytes_min;
         let wanted_free = floor.saturating_add(floor / 2);
@@ -154,8 +169,8 @@ impl QueueHistory {
         }
     }
 
-    /// Deletes about `bytes` of history. `None`: the controller or a coordinator did not answer, and all of it stays.
-    /// For a disk quota, `only` lists the topics to delete from.
+    /// Deletes about `bytes` of the oldest history. For a disk quota, `only` restricts the deletion to the given
+    /// topics. Returns `None`, and deletes nothing, if the controller or a group coordinator does not respond.
     async fn reclaim(&self, bytes: u64, only: Option<&BTreeSet<TopicId>>, logged: &LogLimit) -> Option<()> {
         let cause = if only.is_some() { "a disk quota is nearly reached" } else { "the disk is nearly full" };
         let image = self.cluster.confirmed_image().await?;
@@ -182,7 +197,8 @@ impl QueueHistory {
         Some(())
     }
 
-    /// The history on this node's disk that may give way, unless a group has commits on its topic.
+    /// Returns the stretches of history on this node that may be deleted automatically. The caller must still exclude
+    /// the topics on which a consumer group has committed offsets.
     fn reclaimable(&self, image: &Image) -> Vec<(TopicId, History)> {
         let mut stretches = Vec::new();
         if image.configs().broker_value(RECLAIM_HISTORY, Some(self.cluster.node_id())) != "true" {
@@ -199,7 +215,8 @@ impl QueueHistory {
         stretches
     }
 
-    /// The topics on which groups have committed offsets; `None` unless the leader of every shard answers.
+    /// Returns the topics on which any consumer group has committed offsets. Returns `None` unless the leader of every
+    /// partition of `__consumer_offsets` responds.
     async fn committed_topics(&self, image: &Image) -> Option<BTreeSet<TopicId>> {
         let shards = image.topic(CONSUMER_OFFSETS).map_or(&[][..], |topic| &topic.partitions);
         let asked =
@@ -227,8 +244,9 @@ impl QueueHistory {
         }
     }
 
-    /// Measures the disk if it is short of space and holds history that may be deleted. This asks no other node,
-    /// because a disk can stay full for a long time.
+    /// Measures the disk usage if the disk has less than `wanted_free` bytes free and holds history that may be
+    /// deleted. This sends no request to other nodes, because it runs every second, and a disk can stay full for a long
+    /// time.
     async fn sample_shortage(&self, wanted_free: u64) -> Option<Sample> {
         if self.cluster.log_reader.disk_free().ok()? >= wanted_free
             || self.reclaimable(&self.cluster.image()).is_empty()
@@ -240,8 +258,8 @@ impl QueueHistory {
         Some(Sample { disk, unpurged })
     }
 
-    /// The bytes that this node's replicas are about to delete: the logs of deleted topics, and the entries below a log
-    /// start whose purge is under way or waits for a backup.
+    /// Returns the bytes that this node's replicas are about to delete anyway: the logs of deleted topics, and the
+    /// entries below a log's start offset whose purge is in progress or waits for a backup.
     fn unpurged_bytes(&self) -> u64 {
         let image = self.cluster.image();
         let mut bytes = 0;
@@ -257,7 +275,7 @@ impl QueueHistory {
     }
 }
 
-/// Why the queue's settled messages are meant for other readers too, if they are.
+/// Returns the reason why other clients may expect to read the queue's settled messages, or `None` if there is none.
 fn why_shared(queue: &Queue) -> Option<&'static str> {
     if !queue.made_topic {
         return Some("the topic existed before the queue");
@@ -265,7 +283,8 @@ fn why_shared(queue: &Queue) -> Option<&'static str> {
     (queue.is_stream() || queue.is_stream_in_name_only()).then_some("the queue has the type stream")
 }
 
-/// Whether an operator has said how much the topic keeps: for the topic, the cluster or any node.
+/// Returns whether an operator has configured retention for the topic, the cluster or any node, or a cleanup policy
+/// without `delete`. Automatic deletion of history must not override such a choice.
 fn has_chosen_retention(image: &Image, topic: TopicId) -> bool {
     let Some(topic) = image.topic_by_id(topic) else { return true };
     let mut all = [&topic.configs, &image.settings.cluster].into_iter().chain(image.settings.nodes.values());
@@ -273,7 +292,7 @@ fn has_chosen_retention(image: &Image, topic: TopicId) -> bool {
     is_set || !image.configs().cleans_up_by("delete", topic, None)
 }
 
-/// The offset up to which to trim each queue, so that the oldest `bytes` of history go.
+/// Selects the oldest stretches that together free `bytes`. Returns the offset up to which each topic must be trimmed.
 fn oldest(mut stretches: Vec<(TopicId, History)>, mut bytes: u64) -> BTreeMap<TopicId, i64> {
     stretches.sort_by_key(|(_, stretch)| stretch.newest_ms);
 
@@ -285,7 +304,8 @@ fn oldest(mut stretches: Vec<(TopicId, History)>, mut bytes: u64) -> BTreeMap<To
         let end = ends.entry(topic).or_insert(stretch.end);
         *end = stretch.end.max(*end);
 
-        // Compaction may find a pinned stretch not worth moving, and then younger history has to go in its place.
+        // A pinned stretch is freed only if compaction relocates the unsettled messages in or before it. Compaction may
+        // skip that work, so these bytes do not count, and newer history is deleted as well.
         if !stretch.is_pinned {
             bytes = bytes.saturating_sub(stretch.bytes);
         }

@@ -1,4 +1,5 @@
-//! Purge and seek for operators, each with the queue's counts before and after.
+//! Lets an operator purge a queue or move its cursor (*seek*). Both operations report the queue's message counts before
+//! and after the change. The counts come from separate requests, so they include the effects of concurrent clients.
 use std::sync::Arc;
 
 use model::controller::topology::Queue;
@@ -24,7 +25,7 @@ pub struct QueueChange {
     pub changed: u64,
 }
 
-/// Why the cursor of a queue was not moved.
+/// The reason why a seek failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotSought {
     #[error(transparent)]
@@ -36,7 +37,7 @@ pub enum NotSought {
 }
 
 impl Queues {
-    /// Drops the ready messages of a queue.
+    /// Discards the ready messages of a queue, and reports the queue's counts before and after the purge.
     pub async fn purge_and_report(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<QueueChange, ConsumeError> {
         require_cursor(queue)?;
         let queues = self.delivery().queues();
@@ -45,7 +46,8 @@ impl Queues {
         Ok(QueueChange { before, after: queues.counts(queue).await?, changed })
     }
 
-    /// Checks a seek, and returns the queue's log with the offset that the cursor would move to.
+    /// Validates a seek without performing it. Returns the state of the queue's log, including the offset to which the
+    /// cursor would move.
     pub async fn plan_seek(&self, queue: &Queue, to: SeekTo) -> Result<LogState, NotSought> {
         require_cursor(queue)?;
         let position = StartPosition::At(to);
@@ -54,13 +56,16 @@ impl Queues {
         Ok(log)
     }
 
-    /// Moves the cursor: earlier messages count as settled, and later ones are delivered again.
+    /// Moves the queue's cursor to `to`. Messages before that position count as settled, and the messages from that
+    /// position onward are delivered again.
     pub async fn seek(&self, queue: &Permit<Read, Arc<Queue>>, to: SeekTo) -> Result<QueueChange, NotSought> {
         require_cursor(queue)?;
         let queues = self.delivery().queues();
-        // Asking for the counts waits until the queue has a leader.
+        // The request for the counts also waits until the queue has a leader, which the following steps need.
         let before = queues.counts(queue).await?;
-        // The leader would move an offset that lies past the end to the end. Other positions cannot lie there.
+
+        // The leader would silently treat an offset past the end of the log as the end, so reject such an offset here.
+        // The other kinds of position cannot lie past the end.
         if let SeekTo::Offset(_) = to {
             self.plan_seek(queue, to).await?;
         }

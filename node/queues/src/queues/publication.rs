@@ -1,6 +1,19 @@
-//! Publishing, for every door. [`Queues::admit`] checks a message, [`Publication::route`] finds its queues, and
-//! [`Routing::send`] hands it to them. Each step takes only the result of the step before, so no door can skip a check.
-//! A transaction waits after the first step; a dry run stops after the second. Must never name a connection or a page.
+//! Publishes a message to an exchange. Every protocol and API that publishes through exchanges uses this module, so
+//! that all of them apply the same checks.
+//!
+//! A publish has three steps. Each step consumes the result of the previous one, so a caller cannot skip a check:
+//!
+//! 1. [`Queues::admit`] validates the message, its exchange and its publisher, and returns a [`Publication`]. An AMQP
+//!    transaction holds its messages in this form until it commits.
+//! 2. [`Publication::route`] (in `routing`) finds the queues and reply mailboxes, and returns a [`Routing`]. A dry run
+//!    stops here.
+//! 3. [`Routing::send`] sends a copy to each receiver, and waits for their confirmations.
+//!
+//! If one of the first two steps fails, no queue has received the message ([`InvalidMessage`]). If the last step fails,
+//! some queues may have stored it ([`NotConfirmed`]), so a retry can create duplicates.
+//!
+//! `delay` handles the header `x-delay`, and `envelope` checks disk quotas before a message's body is read. This module
+//! must not depend on the connections of any protocol, or on the console.
 mod delay;
 mod envelope;
 mod routing;
@@ -24,30 +37,33 @@ use super::replies::{PSEUDO_QUEUE, ReplyAddress};
 pub use envelope::PublishEnvelope;
 pub use routing::{NotConfirmed, PublishOutcome, Routing};
 
-/// The longest body, as RabbitMQ has it by default.
+/// The maximum size of a message body. It equals RabbitMQ's default for `max_message_size`.
 pub const BODY_BYTES_MAX: u64 = 16 << 20;
 
 /// A message as its publisher sent it.
 pub struct PublishRequest {
     pub vhost: Arc<str>,
     pub caller: Arc<Caller>,
-    /// Empty for the default exchange.
+    /// The name of the exchange, which is empty for the default exchange.
     pub exchange: ShortStr,
     pub routing_key: ShortStr,
     pub properties: RawProperties,
-    /// May be empty if `body_bytes` exceeds [`BODY_BYTES_MAX`], so that a door need not keep such a body.
+    /// The body may be left empty if `body_bytes` exceeds [`BODY_BYTES_MAX`], so that a protocol need not buffer a
+    /// message that will be rejected.
     pub body: Bytes,
     pub body_bytes: u64,
-    /// The mailbox in which the publisher takes direct replies, if it has one.
+    /// The mailbox in which the publisher receives direct replies, if it has one.
     pub mailbox: Option<ReplyAddress>,
-    /// See [`crate::queues::Message::unconfirmed`].
+    /// Set if the publisher gets no confirm, and so would not learn of a failure. The node then resends the message for
+    /// as long as the caller awaits the outcome.
     pub unconfirmed: bool,
-    /// See [`crate::queues::Message::allows_duplicate`].
+    /// Set if no error can reach the publisher. An attempt with an unknown outcome is then repeated, although that can
+    /// store the message twice.
     pub allows_duplicate: bool,
 }
 
 impl PublishRequest {
-    /// The request of a publisher that has no mailbox, and waits for the outcome.
+    /// Creates the request of a publisher that waits for the outcome and has no mailbox for direct replies.
     pub fn new(
         caller: &Caller,
         vhost: &str,
@@ -72,7 +88,8 @@ impl PublishRequest {
     }
 }
 
-/// Why a message cannot be published as it is. No queue has got it. Where RabbitMQ rejects too, the text is RabbitMQ's.
+/// The reason why a message is rejected before any queue receives it. If RabbitMQ rejects the same message, the error
+/// text is the same as RabbitMQ's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMessage {
     #[error(transparent)]
@@ -81,30 +98,31 @@ pub enum InvalidMessage {
     TooLarge(u64),
     #[error("no exchange '{0}' in vhost '{1}'")]
     NoExchange(String, String),
-    /// An internal exchange takes messages only from other exchanges.
+    /// An internal exchange accepts messages only from other exchanges.
     #[error("cannot publish to internal exchange '{0}' in vhost '{1}'")]
     InternalExchange(String, String),
     #[error("the routing key is longer than 255 bytes")]
     RoutingKey,
-    /// Consumers trust the property `user_id`, so it must name the user who has logged in.
+    /// Consumers trust the property `user_id`, so it must name the authenticated user.
     #[error("user_id property set to '{claimed}' but {}", login(.user.as_deref()))]
     UserId { claimed: String, user: Option<String> },
-    /// The property `reply_to` asks for a direct reply, and the publisher has no mailbox.
+    /// The property `reply_to` requests a direct reply, but the publisher does not consume from the reply pseudo-queue.
     #[error("fast reply consumer does not exist")]
     NoMailbox,
-    /// The property `expiration` is no number of milliseconds.
+    /// The property `expiration` is not a valid number of milliseconds.
     #[error("invalid expiration '{0}'")]
     Expiration(String),
-    /// The header CC or BCC, or `x-delay` on a route with a delayed exchange, is not of its type.
+    /// The header `CC` or `BCC` has the wrong type, or `x-delay` has the wrong type and the message passes through a
+    /// delayed-message exchange.
     #[error("invalid header {name}: the value must be {expected}")]
     Header { name: &'static str, expected: &'static str },
-    /// The message is longer than a record can be.
+    /// The message is too large to be stored as a record.
     #[error(transparent)]
     Batch(#[from] BatchError),
 }
 
 impl InvalidMessage {
-    /// The code with which RabbitMQ rejects such a message, over AMQP and in its management API.
+    /// Returns the reply code with which RabbitMQ rejects such a message, both over AMQP and in its management API.
     pub fn reply_code(&self) -> ReplyCode {
         match self {
             Self::NoExchange(..) => ReplyCode::NotFound,
@@ -121,15 +139,15 @@ fn login(user: Option<&str>) -> String {
     }
 }
 
-/// A checked message that is not routed yet.
+/// A message that has passed validation and has not been routed yet.
 #[must_use]
 pub struct Publication {
     queues: Queues,
     caller: Arc<Caller>,
     vhost: Arc<str>,
-    /// The message as its queues get it.
+    /// The message in the form that its queues store, without the header `BCC`.
     content: Content,
-    /// The message's own routing key and those of CC and BCC.
+    /// The message's routing key, and the additional routing keys from the headers `CC` and `BCC`.
     keys: Vec<ShortStr>,
     headers: MessageHeaders,
     ttl_ms: Option<i64>,
@@ -138,8 +156,8 @@ pub struct Publication {
 }
 
 impl Queues {
-    /// The entry for publishing: checks the message, its exchange and its publisher. The queue's leader checks for
-    /// room in the queue and on the disks, when it appends.
+    /// Performs the first step of a publish: validates the message, its exchange and its publisher. The queue's length
+    /// limit and the free disk space are checked later, when the queue's leader appends the message.
     pub fn admit(&self, request: PublishRequest) -> Result<Publication, InvalidMessage> {
         let PublishRequest { caller, vhost, exchange, routing_key, body, unconfirmed, allows_duplicate, .. } = request;
         if request.body_bytes > BODY_BYTES_MAX {
@@ -153,6 +171,7 @@ impl Queues {
         let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;
         check_copies(&properties)?;
 
+        // A publisher can supply its own `x-death` header. Record that this cluster has added none of its entries.
         let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
         let blind_keys = keys_in(&properties, "BCC");
         let mut content = Content {
@@ -167,8 +186,10 @@ impl Queues {
             is_converted: false,
             ignores_cc: false,
         };
+
         let keys = content.routing_keys();
         let had_blind_copies = without_blind_copies(&mut properties);
+        // Encode the properties again only if they have changed. Otherwise, keep the publisher's bytes.
         if wants_reply || had_blind_copies {
             content.properties = properties.to_raw();
         }
@@ -201,7 +222,8 @@ impl Queues {
         }
     }
 
-    /// As in RabbitMQ, a user with the tag `impersonator` may claim any name.
+    /// Checks that the property `user_id`, if present, names the authenticated user. As in RabbitMQ, a user with the
+    /// tag `impersonator` may use any name.
     fn check_user(&self, properties: &Properties, caller: &Caller) -> Result<(), InvalidMessage> {
         let Some(claimed) = &properties.user_id else { return Ok(()) };
         let user = match &caller.principal {
@@ -217,13 +239,13 @@ impl Queues {
 }
 
 impl Publication {
-    /// The approximate size in bytes.
+    /// Returns the approximate size of the message in bytes: its body and its encoded properties.
     pub fn bytes(&self) -> usize {
         self.content.body.len() + self.content.properties.as_bytes().len()
     }
 
-    /// The deduplication key: half a SHA-256 of the header `x-dedup-key`, or else of the message id. Void and empty
-    /// values count as absent.
+    /// Returns the message's deduplication key: the first 128 bits of the SHA-256 hash of the header `x-dedup-key`, or
+    /// of the message id if that header is absent. A void or empty value counts as absent.
     fn key(&self) -> Option<u128> {
         let is_some = |key: &ArgValue| *key != ArgValue::Void && *key != ArgValue::Bytes(Vec::new());
         let id = || Some(ArgValue::Bytes(self.headers.0.message_id.as_ref()?.to_vec()));
@@ -233,7 +255,8 @@ impl Publication {
     }
 }
 
-/// Replaces the pseudo-queue in `reply_to` with the address of the publisher's mailbox. Returns whether it did.
+/// If `reply_to` names the reply pseudo-queue, replaces it with the address of the publisher's mailbox. Returns whether
+/// the property was replaced.
 fn address_reply(properties: &mut Properties, mailbox: Option<ReplyAddress>) -> Result<bool, InvalidMessage> {
     if properties.reply_to.as_ref().is_none_or(|to| **to != *PSEUDO_QUEUE.as_bytes()) {
         return Ok(false);
@@ -242,14 +265,14 @@ fn address_reply(properties: &mut Properties, mailbox: Option<ReplyAddress>) -> 
     Ok(true)
 }
 
-/// Milliseconds in decimal digits.
+/// Parses the property `expiration`, which is the message's TTL in milliseconds, written in decimal digits.
 fn expiration(text: &ShortStr) -> Result<i64, InvalidMessage> {
     let number = text.to_str().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
     let ms = number.and_then(|text| text.parse().ok()).filter(|ms| *ms <= QUEUE_MS_MAX);
     ms.ok_or_else(|| InvalidMessage::Expiration(text.to_string_lossy().into_owned()))
 }
 
-/// The headers CC and BCC are lists of routing keys.
+/// Checks that the headers `CC` and `BCC`, which list additional routing keys, are arrays.
 fn check_copies(properties: &Properties) -> Result<(), InvalidMessage> {
     let Some(headers) = &properties.headers else { return Ok(()) };
     let is_wrong = |name: &&str| headers.get(name).is_some_and(|value| !matches!(value, Value::Array(_)));
@@ -259,14 +282,14 @@ fn check_copies(properties: &Properties) -> Result<(), InvalidMessage> {
         .map_or(Ok(()), |name| Err(InvalidMessage::Header { name, expected: "an array of routing keys" }))
 }
 
-/// Removes the header BCC, which no receiver may see. Returns whether it was present.
+/// Removes the header `BCC`, which consumers must not see. Returns whether the header was present.
 fn without_blind_copies(properties: &mut Properties) -> bool {
     let Some(headers) = properties.headers.as_ref().filter(|headers| headers.get("BCC").is_some()) else {
         return false;
     };
     let kept = headers.iter().filter(|(name, _)| **name != *b"BCC");
     let kept = kept.fold(TableBuilder::default(), |table, (name, value): (ShortStr, Value)| table.put(&*name, &value));
-    // Cannot fail: the table only lost entries.
+    // Building the table cannot fail, because it is smaller than the original table.
     properties.headers = kept.build().ok();
     true
 }

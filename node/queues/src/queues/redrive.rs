@@ -1,6 +1,9 @@
-//! Moves dead letters back to the queues that they died in, or to another queue. A message is acknowledged only after
-//! its target has committed it, so a failure may duplicate it but never loses it. Bounded by `HELD_MAX` and
-//! `REDRIVE_TIME`.
+//! Moves dead letters from a dead-letter queue back to their original queues, or to another queue (a *redrive*).
+//!
+//! A redrive is an ordinary consumer of the source queue. It publishes each message directly to the target queue, and
+//! acknowledges the message only after the target has committed it. A failure can therefore duplicate a message, but
+//! never lose it. A message that cannot be moved stays unacknowledged, so that the redrive does not receive it again,
+//! and returns to the source queue when the redrive ends. `HELD_MAX` and `REDRIVE_TIME` limit one redrive.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,14 +26,16 @@ use super::{
     Subscription,
 };
 
-/// Messages held at a time. Those that cannot be moved stay held until the redrive ends.
+/// The maximum number of unacknowledged messages of a redrive. Messages that cannot be moved count toward this limit
+/// until the redrive ends.
 const HELD_MAX: u64 = 256;
-/// The limit of one redrive, since its caller waits.
+/// The time after which a redrive stops moving messages, because its caller is waiting for the response.
 const REDRIVE_TIME: Duration = Duration::from_secs(15);
-/// After this long without a delivery, other consumers presumably have the rest.
+/// A redrive ends if it receives no message for this long. Other consumers have probably taken the remaining messages.
 const SILENCE: Duration = Duration::from_secs(2);
-/// How long to wait for the counts to show the moves.
+/// How long to wait for the source queue's counts to reflect the acknowledgements of the moved messages.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
+/// The interval at which the source queue's counts are polled.
 const AGAIN: Duration = Duration::from_millis(20);
 
 /// The result of a redrive.
@@ -46,7 +51,8 @@ pub struct Redriven {
     pub stayed: BTreeMap<String, u64>,
 }
 
-/// Why a message stays in its queue. Scripts read these texts as the keys of [`Redriven::stayed`].
+/// The reason why a message stays in the source queue. The error texts are the keys of [`Redriven::stayed`], which
+/// scripts depend on.
 #[derive(Debug, thiserror::Error)]
 enum NotMoved {
     #[error("the message cannot be read")]
@@ -75,9 +81,8 @@ struct Redrive<'a> {
 }
 
 impl Queues {
-    /// Moves up to `limit` of the messages that are ready in `from`: to the queue `to`, or each to the queue that it
-    /// died in.
-    /// `max_rate` limits the messages per second.
+    /// Moves up to `limit` ready messages out of the queue `from`. Each message goes to the queue `to`, or, if that is
+    /// `None`, to the queue that dead-lettered it. `max_rate` limits the number of messages per second.
     pub async fn redrive(
         &self,
         caller: &Caller,
@@ -88,18 +93,21 @@ impl Queues {
     ) -> Result<Redriven, ConsumeError> {
         require_cursor(from)?;
         let before = self.delivery().queues().counts(from).await?;
+
         let mut redrive =
             Redrive { queues: self, caller, from, to: to.map(|to| &**to), moved: 0, stayed: BTreeMap::new() };
         let wanted = limit.min(before.ready);
         if wanted > 0 {
             redrive.run(wanted, max_rate).await?;
         }
+
         let Redrive { moved, stayed, .. } = redrive;
         let after = self.settled_counts(from, before, moved).await?;
         Ok(Redriven { before, after, moved, stayed })
     }
 
-    /// Polls the counts until they show the moves, since acknowledgements have no response.
+    /// Polls the source queue's counts until they reflect the moved messages, or until `SETTLE_TIME` has passed.
+    /// Polling is necessary because the leader does not respond to acknowledgements.
     async fn settled_counts(
         &self,
         queue: &Arc<Queue>,
@@ -120,12 +128,14 @@ impl Queues {
 }
 
 impl Redrive<'_> {
-    /// Takes messages and moves them, until `wanted` were looked at or no more come.
+    /// Consumes and moves messages until `wanted` messages have been handled, no more messages arrive, or the redrive
+    /// reaches one of its limits.
     async fn run(&mut self, wanted: u64, max_rate: Option<u32>) -> Result<(), ConsumeError> {
         let credit = u32::try_from(wanted.min(HELD_MAX)).unwrap_or(u32::MAX);
         let spec = ConsumerSpec { credit, max_rate, ..ConsumerSpec::default() };
         let (events, mut inbox) = mpsc::channel(1);
         let subscription = self.queues.delivery().queues().consume(self.from, spec, events).await?;
+
         let until = Instant::now() + REDRIVE_TIME;
         let mut seen = 0;
         while seen < wanted && self.stayed.values().sum::<u64>() < HELD_MAX {
@@ -142,7 +152,8 @@ impl Redrive<'_> {
         Ok(())
     }
 
-    /// Moves the first messages, as many as fit in memory together, and returns their number.
+    /// Moves as many messages from the start of `messages` as fit in the memory budget for decompression. Returns the
+    /// number of messages handled, including those that could not be moved.
     async fn take(&mut self, subscription: &Subscription, messages: &[Delivered]) -> usize {
         let mut unpacker = Unpacker::default();
         let mut moves = Vec::new();
@@ -164,7 +175,7 @@ impl Redrive<'_> {
         count
     }
 
-    /// Publishes a message to its target.
+    /// Starts to publish a message to its target queue. The returned future waits for the target's confirmation.
     fn send(&self, stored: &[u8], record: Option<Record>) -> impl Future<Output = Result<(), NotMoved>> + use<> {
         let publishing = self
             .prepare(stored, record)
@@ -172,7 +183,9 @@ impl Redrive<'_> {
         async move { Ok(publishing?.await?) }
     }
 
-    /// Asks for each message: a permission may end during the redrive, and a publisher can forge where a message died.
+    /// Chooses the target queue of a message, and builds the message to publish. Permissions are checked for every
+    /// message, because they can be revoked during the redrive, and because a publisher can forge the `x-death` header
+    /// that names the original queue.
     fn prepare(&self, stored: &[u8], record: Option<Record>) -> Result<(Permit<Write, Arc<Queue>>, Message), NotMoved> {
         let access = self.queues.access();
         access.authorize(self.caller, Read, &**self.from)?;
@@ -194,6 +207,8 @@ impl Redrive<'_> {
         let target = access.authorize(self.caller, Write, target)?;
         let batch = content.to_batch(self.queues.clock().stamp_ms())?;
         let priority = content.properties.read().priority;
+        // With `is_kept`, a full target queue does not dead-letter a message that it rejects. The message stays in the
+        // source queue.
         let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
         Ok((target, Message { batch, options, unconfirmed: false, allows_duplicate: false }))
     }

@@ -1,6 +1,13 @@
-//! Direct replies, which bypass queues. A mailbox lives in the memory of the requester's node and ends with the
-//! requester. Its unguessable address is the permission to write. Bound: `MAILBOX_BYTES_MAX`. Invariant: a reply is
-//! delivered at most once.
+//! Implements RabbitMQ's direct reply-to, with which an RPC client receives replies without declaring a queue.
+//!
+//! The requester consumes from the pseudo-queue `amq.rabbitmq.reply-to`, which opens a [`Mailbox`] in the memory of its
+//! node. When the requester publishes a request, `publication` replaces the property `reply_to` with the mailbox's
+//! address. The responder publishes its reply to the default exchange with that address as the routing key, and the
+//! responder's node sends the reply directly to the requester's node. The address contains a random secret, so only a
+//! client that has learned the address can write to the mailbox.
+//!
+//! Replies are neither stored nor replicated, and are delivered at most once. A reply is lost if the requester or its
+//! node is gone, and is rejected if it would make the mailbox exceed `MAILBOX_BYTES_MAX`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,21 +27,21 @@ use wire::amqp::ShortStr;
 
 use super::Queues;
 
-/// What a requester consumes from and names in `reply_to`.
+/// The queue name that a requester consumes from, and sets as `reply_to`, to receive direct replies.
 pub const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";
-/// What the routing key of a reply begins with; an [`ReplyAddress`] follows.
+/// The prefix of a direct reply's routing key. The rest of the key is a [`ReplyAddress`].
 pub const ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
-/// Replies that wait in one mailbox.
+/// The maximum total size of the unread replies in one mailbox.
 const MAILBOX_BYTES_MAX: usize = 4 << 20;
-/// The least that a reply counts against the limit.
+/// The minimum size that a reply counts toward `MAILBOX_BYTES_MAX`, so that the number of tiny replies is limited too.
 const REPLY_BYTES: usize = 256;
-/// How long connecting to a live node may take.
+/// How long a reply is retried while there is no connection to the requester's node.
 const CONNECTED: Duration = Duration::from_secs(2);
-/// Between two attempts.
+/// The delay between two attempts to send a reply to another node.
 const AGAIN: Duration = Duration::from_millis(20);
 
-/// Where replies go.
+/// Identifies a mailbox by the node that holds it and by a random secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplyAddress {
     node: NodeId,
@@ -42,7 +49,7 @@ pub struct ReplyAddress {
 }
 
 impl ReplyAddress {
-    /// The routing key with which the default exchange reaches this address.
+    /// Returns the routing key with which a responder publishes to this mailbox through the default exchange.
     pub(super) fn routing_key(self) -> ShortStr {
         ShortStr::shortened(&format!("{ADDRESS_PREFIX}{self}"))
     }
@@ -69,29 +76,31 @@ impl FromStr for ReplyAddress {
     }
 }
 
-/// What became of a reply.
+/// The result of sending a direct reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyOutcome {
-    /// The reply is in its mailbox.
+    /// The mailbox accepted the reply.
     Taken,
     /// The mailbox is full, because the requester reads too slowly.
     Full,
-    /// There is no such mailbox, or its node was lost.
+    /// The mailbox does not exist, or its node is down or unreachable.
     Gone,
 }
 
-/// A reply as it waits: a batch of one record.
+/// A reply that waits in a mailbox, encoded as a batch of one record. Dropping it frees its space in the mailbox.
 pub struct Reply {
     pub batch: Bytes,
     _room: OwnedSemaphorePermit,
 }
 
-/// The mailboxes of a node.
+/// The open mailboxes of this node, indexed by the secret in their address.
 #[derive(Default)]
 pub(super) struct Replies(Mutex<BTreeMap<u128, Slot>>);
 
+/// The sending side of a mailbox.
 struct Slot {
     replies: mpsc::UnboundedSender<Reply>,
+    /// Holds one permit for each free byte of the mailbox, which bounds the channel.
     room: Arc<Semaphore>,
 }
 
@@ -100,12 +109,14 @@ impl Replies {
         self.0.lock()
     }
 
-    /// Puts a reply into a mailbox. Without a batch it only checks that the mailbox exists.
+    /// Puts a reply into the local mailbox that has this secret. If `batch` is `None`, only checks that the mailbox
+    /// exists.
     pub(super) fn put(&self, secret: u128, batch: Option<Bytes>) -> Response {
         let slots = self.slots();
         let Some(slot) = slots.get(&secret) else { return Response::NotHere };
         let Some(batch) = batch else { return Response::Done };
-        // An oversized reply fits into an empty mailbox.
+
+        // A reply counts as at most the mailbox's capacity, so that an empty mailbox accepts a reply of any size.
         let bytes = batch.len().clamp(REPLY_BYTES, MAILBOX_BYTES_MAX) as u32;
         let Ok(room) = slot.room.clone().try_acquire_many_owned(bytes) else { return Response::Full };
         match slot.replies.send(Reply { batch, _room: room }) {
@@ -115,7 +126,7 @@ impl Replies {
     }
 }
 
-/// A mailbox, until it is dropped.
+/// Receives the direct replies for one requester. Dropping the mailbox makes its address invalid.
 pub struct Mailbox {
     queues: Queues,
     pub address: ReplyAddress,
@@ -148,8 +159,8 @@ impl Queues {
         Mailbox { queues: self.clone(), address, inbox }
     }
 
-    /// Sends a reply; without a batch it only checks that the mailbox exists. Replies keep the order of the calls,
-    /// except while the connection to the other node is being made.
+    /// Sends a reply to the mailbox at `to`. If `batch` is `None`, only checks that the mailbox exists. Replies arrive
+    /// in the order of the calls, except while the connection to the mailbox's node is being established.
     pub fn reply(&self, to: ReplyAddress, batch: Option<Bytes>) -> BoxFuture<'static, ReplyOutcome> {
         if !self.is_alive(to.node) {
             return ready(ReplyOutcome::Gone).boxed();
@@ -157,9 +168,10 @@ impl Queues {
         if to.node == self.node_id() {
             return ready(ReplyOutcome::of(&self.0.replies.put(to.secret, batch))).boxed();
         }
+
         let queues = self.clone();
         let since = Instant::now();
-        // A reply belongs to no queue, so the receiver ignores the group.
+        // A reply belongs to no queue. The receiver ignores the Raft group, so the controller's id is a placeholder.
         let request = Request::Reply(to.secret);
         let send = move || {
             queues.delivery().send_request(
@@ -169,6 +181,9 @@ impl Queues {
                 batch.iter().cloned().collect(),
             )
         };
+
+        // Send the first attempt before returning the future, so that the order of the calls determines the order of
+        // the replies.
         let mut answer = send();
         async move {
             loop {

@@ -1,5 +1,14 @@
-//! Makes a Redis stream, a JetStream stream or a bucket that `flotilla restore` then fills from a backup (ADR 018).
-//! Invariants: no existing stream is changed; a stream gets its subjects only once its log rejects publishers.
+//! Restores a Redis stream, a JetStream stream or a bucket from a backup, for `flotilla restore` (ADR 018).
+//!
+//! Producing the records to a topic is not enough for these streams: clients also depend on their offsets, entry ids
+//! and other replicated state. [`QueueRestore::begin`] therefore creates a new stream, and puts its log into a loading
+//! state in which it rejects publishers. The command then calls [`QueueRestore::advance`] with each chunk of records,
+//! and finally with the rest of the stream's state, which opens the stream to clients. `strings` handles the log of
+//! Redis strings, of which a cluster has only one.
+//!
+//! A restore never changes an existing stream. A JetStream stream gets its subjects only after its log has begun to
+//! reject publishers. If a client writes to the new stream before the load begins, the restore fails. An interrupted
+//! restore leaves the stream in the loading state.
 mod strings;
 
 use std::collections::BTreeMap;
@@ -22,28 +31,32 @@ use super::{Declaration, QueueTopology, StreamDeclaration, StreamLogs, TopologyF
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestoreRequest {
-    /// The cluster that the caller has reached by Kafka's protocol, and so means.
+    /// The id of the cluster that the caller has reached over the Kafka protocol. The restore fails if this node
+    /// belongs to a different cluster.
     pub cluster_id: String,
     pub stream: StreamDeclaration,
     pub outline: Outline,
     pub dry_run: bool,
 }
 
+/// Describes the stream that a restore has created, or would create in a dry run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestorePlan {
     /// The name of the stream's topic.
     pub topic: String,
-    /// `None` in a dry run.
+    /// The id of the stream's topic, or `None` in a dry run.
     pub topic_id: Option<String>,
-    /// The subjects that the stream does not get, each with the stream that has it.
+    /// The subjects that the restored stream does not get, each mapped to the existing stream whose subjects overlap
+    /// it.
     pub unbound: BTreeMap<String, String>,
-    /// The age at which the stream's limits or its policy delete. Not known in a dry run.
+    /// The age at which the stream's limits or its policy delete messages. Always `None` in a dry run.
     pub max_age_ms: Option<i64>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum NotRestored {
-    /// Nothing was changed, and this cluster can take the records only as a topic.
+    /// This cluster cannot restore the stream, although the records can be restored as a plain topic. Nothing has
+    /// changed.
     #[error("{0}")]
     Unsuited(String),
     #[error("{0} already exists, and a restore writes only to a new stream")]
@@ -75,7 +88,8 @@ impl QueueRestore {
         Self { cluster, delivery, topology, streams }
     }
 
-    /// Creates the stream, which stays sealed until [`LoadStep::End`].
+    /// Validates the request and, unless it is a dry run, creates the stream. The stream rejects publishers until
+    /// [`LoadStep::End`].
     pub async fn begin(&self, caller: &Caller, request: RestoreRequest) -> Result<RestorePlan, NotRestored> {
         let RestoreRequest { cluster_id, mut stream, outline, dry_run } = request;
         let (vhost, name) = (stream.vhost.clone(), stream.name.clone());
@@ -119,6 +133,7 @@ impl QueueRestore {
         Ok(RestorePlan { topic: topic.name.clone(), topic_id: Some(id.to_string()), unbound, max_age_ms })
     }
 
+    /// Creates the stream, puts its log into the loading state, and returns the id of its topic.
     async fn create_loading(
         &self,
         caller: &Caller,
@@ -127,6 +142,8 @@ impl QueueRestore {
         name: &str,
         outline: Outline,
     ) -> Result<TopicId, NotRestored> {
+        // Create a JetStream stream without its subjects, and add them once the load has begun. Otherwise, the stream
+        // could capture a published message first, and could then not be loaded.
         let mut listening: Option<PutStream> = None;
         if let TopologyChange::PutStream(Named(put)) = &mut creation {
             listening = Some(put.clone());
@@ -147,13 +164,14 @@ impl QueueRestore {
     async fn begin_load(&self, queue: &Arc<Queue>, outline: Outline) -> Result<(), NotRestored> {
         let stream = Permit::node(StreamHandle::from_queue(queue.clone()));
         match self.delivery.streams().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
-            // A client was first.
+            // Only an unused log can be loaded, so a client has written to the new stream first.
             Err(StreamError::Refused(_)) => Err(NotRestored::Taken(queue.name.clone())),
             begun => Ok(begun?),
         }
     }
 
-    /// `step` is an encoded [`LoadStep`]. The id keeps a late step away from another stream of the same name.
+    /// Applies the next step of a restore. `step` is an encoded [`LoadStep`]. The stream is identified by its topic id,
+    /// so that a delayed step cannot reach a later stream of the same name.
     pub async fn advance(&self, caller: &Caller, topic: TopicId, step: Bytes) -> Result<(), NotRestored> {
         let queue = self.cluster.image().queue_of_topic(topic).cloned().ok_or(StreamError::Deleted)?;
         let stream = self.cluster.access().authorize(caller, Write, StreamHandle::from_queue(queue))?;
@@ -161,7 +179,8 @@ impl QueueRestore {
     }
 }
 
-/// Takes out the subjects that other streams have, and returns them with those streams.
+/// Removes from `stream` the subjects that overlap those of an existing stream. Returns each removed subject with the
+/// name of that existing stream.
 fn give_up_subjects(stream: &mut StreamDeclaration, image: &Image) -> BTreeMap<String, String> {
     let mut unbound = BTreeMap::new();
     let Some(rules) = &mut stream.rules else { return unbound };

@@ -1,5 +1,12 @@
-//! Streams by key, for doors that have no virtual hosts and check Kafka's permissions. A key names a stream or a queue
-//! of the virtual host `/`, or else a topic of one partition.
+//! Finds, creates and deletes the logs that store Redis keys.
+//!
+//! Redis clients name a stream by a key, have no virtual hosts, and are authorized by Kafka's ACLs. [`StreamLogs`]
+//! resolves a key to the stream or queue of that name in the virtual host `/`, or else to a topic of that name with one
+//! partition. It creates and deletes streams through `QueueTopology`; `node_delivery` reads and writes their entries.
+//! Redis strings do not have a log each: `strings` manages the one internal log that stores all of them.
+//!
+//! Lookups read this node's metadata image, which may lag behind the controller. Creations and deletions fail if the
+//! controller is unreachable. If two clients create the same key concurrently, both succeed and use the same stream.
 pub(super) mod strings;
 
 use model::PartitionIndex;
@@ -14,11 +21,12 @@ use node_delivery::{Delivery, StreamError, StreamHandle};
 
 use super::{QueueDeletion, QueueTopology, TopologyFailure};
 
+/// The reason why an operation on a Redis key failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum KeyError {
     #[error("topic {0} has several partitions, or is internal; only a topic of one partition can be used as a stream")]
     NoStream(String),
-    /// In Redis' words.
+    /// The key holds a value of a different type. The text is that of Redis' error `WRONGTYPE`.
     #[error("Operation against a key holding the wrong kind of value")]
     WrongType,
     #[error(
@@ -63,8 +71,8 @@ impl StreamLogs {
         Self { cluster, log, delivery, topology, deletion }
     }
 
-    /// The stream of a key, for a caller that may do `action` to it. A caller that may not never learns whether the key
-    /// exists.
+    /// Looks up the stream of a key, and authorizes the caller to perform `action` on it. The permission is checked
+    /// even if the key does not exist, so that an unauthorized caller cannot learn which keys exist.
     pub fn stream_for<A: Action>(
         &self,
         caller: &Caller,
@@ -80,7 +88,8 @@ impl StreamLogs {
         }
     }
 
-    /// The stream of a key, in this node's image.
+    /// Looks up the stream of a key in this node's metadata image, without checking permissions. Fails if the key names
+    /// an internal topic or a topic with several partitions.
     pub fn get(&self, key: &str) -> Result<Option<StreamHandle>, KeyError> {
         if let Some(queue) = self.topology.queue(DEFAULT_VHOST, key) {
             return Ok(Some(StreamHandle::from_queue(queue)));
@@ -92,7 +101,8 @@ impl StreamLogs {
         stream.map(Some).ok_or_else(|| KeyError::NoStream(key.to_owned()))
     }
 
-    /// The streams and queues of the virtual host `/`, and the other topics of one partition.
+    /// Lists every log that a key can name: the streams and queues of the virtual host `/`, and the plain topics with
+    /// one partition.
     pub fn list(&self) -> Vec<StreamHandle> {
         let image = self.cluster.image();
         let single = image.visible_topics().filter(|topic| topic.partitions.len() == 1);
@@ -100,7 +110,7 @@ impl StreamLogs {
         streams.filter(|stream| stream.queue().vhost == DEFAULT_VHOST).collect()
     }
 
-    /// Creates a stream, unless the key names something already.
+    /// Creates a Redis stream. Succeeds without a change if the key already names a stream, a queue or a topic.
     pub async fn create(&self, caller: &Caller, key: &str) -> Result<(), KeyError> {
         self.cluster.access().authorize(caller, Create, Resource::topic(key).in_vhost(DEFAULT_VHOST))?;
         self.cluster.metadata().require(Level::V4).await.map_err(StreamError::Level)?;
@@ -113,7 +123,8 @@ impl StreamLogs {
         }
     }
 
-    /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
+    /// Deletes a stream with its topic and its consumer groups, but never a later stream of the same name. Fails for
+    /// the kinds of log that Redis clients must not delete, such as a queue or a sealed JetStream stream.
     pub async fn delete(&self, caller: &Caller, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
         self.cluster.access().throttle_of(caller).mutate().await;
         self.deletion.learn_seal(stream.queue()).await?;

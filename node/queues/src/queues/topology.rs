@@ -1,6 +1,24 @@
-//! Exchanges, queues and bindings: declared and deleted by commands of the controller, looked up and routed on this
-//! node's image. Invariant: what a caller declared is in this node's image when the answer comes, and in that of every
-//! other node that lives and answers in time. Owns the names of queues that clients left nameless.
+//! Declares, finds and deletes virtual hosts, exchanges, queues, bindings and policies, which together form the
+//! *topology*.
+//!
+//! All nodes must agree on the topology, but routing a message must not need a request to another node. Every change is
+//! therefore a command to the controller, whereas lookups and routing read the node's own metadata image.
+//! [`QueueTopology`] converts a change to the form that the cluster's storage level allows, authorizes it, and proposes
+//! it. One command creates both a queue and its topic. When the call returns, the change is in this node's image, and
+//! in the image of every other live node that responded in time.
+//!
+//! If the controller rejects a change, nothing has changed. If the controller is unavailable, the outcome is unknown;
+//! declarations are idempotent, so the client can retry. The declaration of an existing queue can race with the
+//! automatic deletion of that queue as unused (ADR 046). Either the queue's leader *renews* the queue, which postpones
+//! its expiry, or the declaration waits for the deletion and creates a new queue.
+//!
+//! - `draft` validates many declarations on a copy of the image, for imports, manifests and restores.
+//! - `policies` sets and lists policies, and computes the effective arguments of a queue.
+//! - `owners` deletes the exclusive queues that a failed or restarted node has left behind.
+//! - `streams` declares Redis and JetStream streams for imports and restores.
+//! - `switch` holds the cluster setting that enables RabbitMQ streams.
+//! - `report` presents the topology to the HTTP API. `values` converts arguments to and from JSON, and `arguments`
+//!   parses the arguments that an operator types.
 mod arguments;
 mod draft;
 mod owners;
@@ -43,25 +61,26 @@ pub use streams::StreamDeclaration;
 pub use switch::{QueueKind, STREAM_IN_NAME_ONLY, Streams};
 pub use values::{Scalar, Values};
 
-/// Queues of a virtual host that are deleted at a time.
+/// The number of queues that are deleted concurrently when their virtual host is deleted.
 const AT_ONCE: usize = 32;
-/// How often a declaration is tried. A second attempt fails only if the new queue is deleted immediately too.
+/// The maximum number of attempts to declare a queue. An attempt is repeated only if the queue was deleted during it.
 const DECLARATION_ATTEMPTS: usize = 5;
 
-/// A queue that the controller has created or found.
+/// The result of a queue declaration: the new or existing queue, and its message counts.
 pub struct DeclaredQueue {
     pub queue: Arc<Queue>,
-    /// An error means that the queue's leader has not renewed the queue, so the declaration must not be confirmed.
+    /// An error means that the queue's leader has not renewed the queue. The queue may then be deleted as unused, so
+    /// the client must not be told that the declaration succeeded.
     pub counts: Result<QueueCounts, ConsumeError>,
 }
 
-/// Why a change of the topology did not happen, or may not have.
+/// The reason why a topology change failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TopologyFailure {
-    /// The controller rejects it; nothing changed.
+    /// The change is invalid or conflicts with the existing topology. Nothing has changed.
     #[error(transparent)]
     Refused(#[from] TopologyError),
-    /// The controller cannot be reached, or its answer was lost; the text says which.
+    /// The controller or the queue's leader is unreachable, or its response was lost. The change may have been applied.
     #[error("unavailable: {0}")]
     Unavailable(String),
     #[error(transparent)]
@@ -74,8 +93,8 @@ impl From<Error> for TopologyFailure {
     }
 }
 
-/// Adds a remedy to the rejection of a topic with several partitions. The controller's own text is the result of a
-/// released command, so it never changes.
+/// Appends advice to the error for a queue whose name belongs to a topic with several partitions. The advice is added
+/// here because the controller's text is the result of a replicated command, and must be the same in every release.
 fn with_remedy(mut failure: TopologyFailure) -> TopologyFailure {
     if let TopologyFailure::Refused(TopologyError::Precondition(why)) = &mut failure
         && why.ends_with("a single partition can be a queue")
@@ -94,7 +113,7 @@ fn default_vhost() -> String {
 pub struct QueueTopology {
     cluster: Cluster,
     delivery: Delivery,
-    /// Throttles the warnings about streams that are ordinary queues.
+    /// Limits the rate of the warnings about clients that treat an ordinary queue as a stream.
     mistaken_streams: Arc<LogLimit>,
 }
 
@@ -103,15 +122,18 @@ impl QueueTopology {
         Self { cluster, delivery, mistaken_streams: Arc::default() }
     }
 
-    /// The owner that marks a connection's exclusive queues. `connection` is the connection's number in this process.
+    /// Returns the identity that marks a connection's exclusive queues: this node, its current process, and
+    /// `connection`, which is the connection's number within the process.
     pub fn owner(&self, connection: u64) -> Owner {
         Owner { node: self.cluster.node_id(), boot: self.cluster.peers.directory().boot(), connection }
     }
 
-    /// Declares a queue, with its topic if it is new. Without a name it gets one. An existing queue is renewed.
+    /// Creates a queue with its topic, or renews the queue if it exists. If `name` is empty, the server generates a
+    /// name.
     ///
     /// # Errors
-    /// Rejected, or the controller or the leader of an expiring queue cannot be reached.
+    /// The declaration is rejected, the controller is unreachable, or the leader of an expiring or auto-delete queue is
+    /// unreachable.
     pub async fn declare_queue(
         &self,
         caller: &Caller,
@@ -124,11 +146,12 @@ impl QueueTopology {
         Ok(queue)
     }
 
-    /// Like [`Self::declare_queue`], with the queue's counts. If the queue is being deleted, the declaration waits for
-    /// the deletion and creates a new queue. Without `wants_counts`, only a queue that needs a renewal is counted.
+    /// Declares a queue like [`Self::declare_queue`], and also returns its message counts. If the queue is being
+    /// deleted, the declaration waits for the deletion and creates a new queue. If `wants_counts` is false, the counts
+    /// are zero unless the queue needs a renewal.
     ///
     /// # Errors
-    /// Rejected, or the controller cannot be reached.
+    /// The declaration is rejected, or the controller is unreachable.
     pub async fn declare_and_count(
         &self,
         caller: &Caller,
@@ -147,7 +170,7 @@ impl QueueTopology {
         Err(TopologyError::NotFound { kind: EntityKind::Queue, name: name.to_owned(), vhost: vhost.to_owned() }.into())
     }
 
-    /// Returns `None` if the queue was deleted during the attempt.
+    /// Makes one attempt to declare a queue. Returns `None` if the queue was deleted during the attempt.
     async fn try_to_declare(
         &self,
         caller: &Caller,
@@ -156,7 +179,7 @@ impl QueueTopology {
         mut spec: QueueSpec,
         wants_counts: bool,
     ) -> Result<Option<DeclaredQueue>, TopologyFailure> {
-        // An exclusive queue ends with its connection, so RabbitMQ does not compare this flag.
+        // An exclusive queue is deleted with its connection, so RabbitMQ ignores `durable` when it is declared again.
         if let Some(known) = self.queue(vhost, name).filter(|known| known.spec.exclusive.is_some()) {
             spec.durable = known.spec.durable;
         }
@@ -164,7 +187,9 @@ impl QueueTopology {
         let server_named = name.is_empty();
         let topic = random_topic_id();
         let name = if server_named { format!("{GENERATED}{topic}") } else { name.to_owned() };
-        // Whether this makes a stream is decided here and for good, so the switch must not be stale.
+
+        // This node decides permanently whether the declaration creates a stream or an ordinary queue. The decision
+        // depends on the cluster's streams setting, so the metadata image must be up to date.
         let may_be_stream = self.cluster.image().streams().has_stream_type(vhost, &spec)
             && self.cluster.image().require(Level::V4).is_ok();
         if may_be_stream && self.queue(vhost, &name).is_none() {
@@ -175,16 +200,19 @@ impl QueueTopology {
         }
 
         let new = NewQueue { name: name.clone(), spec: spec.clone(), topic, server_named };
-        // A known queue is counted while the controller decides. A queue that is deleted when unused must be renewed
-        // last: it could expire during the wait, and a rejected declaration must not renew it.
+        // To save a round trip, ask an existing queue for its counts while the controller handles the declaration. An
+        // expiring or auto-delete queue is instead renewed afterward: it could expire while the controller decides, and
+        // a rejected declaration must not renew it.
         let known = self.queue(vhost, &name).filter(|known| wants_counts && !self.is_deleted_when_unused(known));
         let gateway = self.delivery.queues();
         let counting = OptionFuture::from(known.as_ref().map(|known| gateway.counts(known)));
         let declaring = self.change(caller, vhost, TopologyChange::DeclareQueue(new));
         let ((), counted) = try_join(declaring, async { Ok(counting.await) }).await.map_err(with_remedy)?;
+
         let Some(queue) = self.queue(vhost, &name) else { return Ok(None) };
         self.warn_unless_stream(&queue);
-        // Apply does not compare the order, and another declaration may have come first.
+        // The controller does not compare `x-ordered-by`, and a concurrent declaration may have created the queue with
+        // a different value.
         queue.check_same_order(&spec)?;
 
         // A queue that this attempt has created is empty, and the client need not wait for its first leader.
@@ -192,6 +220,8 @@ impl QueueTopology {
         if is_new || !(wants_counts || self.is_deleted_when_unused(&queue)) {
             return Ok(Some(DeclaredQueue { queue, counts: Ok(QueueCounts::default()) }));
         }
+
+        // The counts that were requested above are valid only if the queue has not been replaced in the meantime.
         let is_same = known.is_some_and(|known| Arc::ptr_eq(&known, &queue));
         let counts = match counted {
             Some(counts) if is_same && !self.is_deleted_when_unused(&queue) => counts,
@@ -200,27 +230,31 @@ impl QueueTopology {
         let counts = match counts {
             Err(ConsumeError::NotFound) if planted::is(Bug::ExpiredQueueDeclared) => Ok(QueueCounts::default()),
             Err(ConsumeError::NotFound) => return Ok(None),
+            // This queue needs no renewal, so the declaration succeeds even if the leader does not respond.
             Err(_) if !self.is_deleted_when_unused(&queue) => Ok(QueueCounts::default()),
             counts => counts,
         };
         Ok(Some(DeclaredQueue { queue, counts }))
     }
 
-    /// Whether the queue expires or is auto-delete.
+    /// Returns whether the queue is auto-delete or has an expiry (`x-expires` or a policy). Neither applies to a
+    /// stream.
     pub fn is_deleted_when_unused(&self, queue: &Queue) -> bool {
         !queue.is_stream() && (queue.spec.auto_delete || self.rules(queue).arguments.expires_ms.is_some())
     }
 
-    /// Deletes the queue of this name, its bindings, and its topic if that was made for it.
+    /// Deletes the queue with this name and its bindings. Also deletes the queue's topic, unless the topic existed
+    /// before the queue.
     ///
     /// # Errors
-    /// Rejected, or the controller cannot be reached.
+    /// The deletion is rejected, or the controller is unreachable.
     pub async fn delete_queue(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
         let name = name.to_owned();
         self.change(caller, vhost, TopologyChange::DeleteQueue { name, topic: None }).await
     }
 
-    /// Deletes this queue, but not a later one of the same name. Succeeds if it is already gone.
+    /// Deletes exactly this queue, which is identified by its topic id, and never a later queue of the same name.
+    /// Succeeds if the queue is already deleted.
     pub async fn delete_this_queue(&self, queue: &Permit<Configure, Arc<Queue>>) -> Result<(), TopologyFailure> {
         let change = TopologyChange::DeleteQueue { name: queue.name.clone(), topic: Some(queue.topic) };
         match self.change(&Caller::owner(), &queue.vhost, change).await {
@@ -229,10 +263,10 @@ impl QueueTopology {
         }
     }
 
-    /// Declares an exchange.
+    /// Creates an exchange. Succeeds if an equivalent exchange exists.
     ///
     /// # Errors
-    /// Rejected, or the controller cannot be reached.
+    /// The declaration is rejected, or the controller is unreachable.
     pub async fn declare_exchange(
         &self,
         caller: &Caller,
@@ -243,10 +277,10 @@ impl QueueTopology {
         self.change(caller, vhost, TopologyChange::DeclareExchange { name: name.to_owned(), spec }).await
     }
 
-    /// Deletes an exchange and its bindings; with `if_unused` only one that is the source of none.
+    /// Deletes an exchange and its bindings. With `if_unused`, fails if the exchange is the source of any binding.
     ///
     /// # Errors
-    /// Rejected, or the controller cannot be reached.
+    /// The deletion is rejected, or the controller is unreachable.
     pub async fn delete_exchange(
         &self,
         caller: &Caller,
@@ -258,10 +292,10 @@ impl QueueTopology {
         self.change(caller, vhost, TopologyChange::DeleteExchange { name, if_unused }).await
     }
 
-    /// Binds a queue or an exchange to an exchange.
+    /// Binds a queue or an exchange to an exchange. The built-in exchange `amq.nats` is created by its first binding.
     ///
     /// # Errors
-    /// Rejected, or the controller cannot be reached.
+    /// The binding is rejected, or the controller is unreachable.
     pub async fn bind(&self, caller: &Caller, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
         let is_first_use = binding.source == SUBJECTS_EXCHANGE && self.exchange(vhost, SUBJECTS_EXCHANGE).is_none();
         if is_first_use && self.cluster.image().require(Level::V4).is_ok() {
@@ -275,6 +309,8 @@ impl QueueTopology {
         self.change(caller, vhost, TopologyChange::Unbind(binding)).await
     }
 
+    /// Commits a topology change through the controller. Then waits briefly until all live nodes have the change,
+    /// because the client may immediately use the result through another node.
     pub(crate) async fn change(
         &self,
         caller: &Caller,
@@ -289,21 +325,25 @@ impl QueueTopology {
         Ok(())
     }
 
-    /// Brings this node's image up to date, by a command that changes nothing.
+    /// Brings this node's metadata image up to date, by committing a command that has no effect: it adds the default
+    /// virtual host, which always exists.
     pub(crate) async fn refresh(&self) -> Result<(), TopologyFailure> {
         self.propose(&Caller::owner(), TopologyCommand { vhost: default_vhost(), change: TopologyChange::AddVhost })
             .await?;
         Ok(())
     }
 
-    /// Gives the version of the image that has the change. Other nodes may not have that version yet.
+    /// Commits a command, and returns the version of the metadata image that contains it. Other nodes may not have that
+    /// version yet.
     async fn commit(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
         let adds_vhost = matches!(command.change, TopologyChange::AddVhost | TopologyChange::AddVhostAs(_));
         if adds_vhost && matches!(caller.principal, Principal::User { .. }) {
             return self.add_own_vhost(caller, command).await;
         }
 
-        // Only the controller knows whether a queue would take over a topic, which needs more permissions.
+        // A queue that takes over an existing topic needs permissions on that topic, and only the controller knows for
+        // certain whether the topic exists. So first propose a form of the declaration that cannot take over a topic.
+        // If it is rejected and the topic exists, propose the original form, which requires those permissions.
         if self.cluster.access().switches().authorization != Authorization::Open
             && let Some(change) = command.change.apart()
         {
@@ -315,18 +355,21 @@ impl QueueTopology {
         self.propose(caller, command).await
     }
 
-    /// The form in which `commit_topology` would make a change, by this node's image. For previews of its permissions.
+    /// Predicts from this node's metadata image in which form `commit` would commit a change, so that a preview can
+    /// check the permissions for that form.
     fn as_committed(&self, vhost: &str, change: TopologyChange) -> TopologyChange {
         if self.takes_topic(vhost, &change) { change } else { change.apart().unwrap_or(change) }
     }
 
+    /// Returns whether the change declares a queue on a topic that already exists.
     fn takes_topic(&self, vhost: &str, change: &TopologyChange) -> bool {
         change.new_queue().is_some_and(|new| self.cluster.image().would_take_topic(vhost, &new.name))
     }
 
-    /// As in RabbitMQ, the creator of a virtual host gets every permission in it.
+    /// Adds a virtual host for a user. As in RabbitMQ, the user who creates a virtual host gets all permissions in it.
     async fn add_own_vhost(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
-        // A stale image would give the caller a virtual host that somebody else has made.
+        // With a stale image, an existing virtual host could appear to be new, and the caller would get all permissions
+        // in it.
         self.refresh().await?;
         let new = Some(command.vhost.clone()).filter(|vhost| !self.has_vhost(vhost));
         let version = self.propose(caller, command).await?;
@@ -343,16 +386,16 @@ impl QueueTopology {
         Ok(reply.version)
     }
 
-    /// The queue of this name, in this node's image.
+    /// Looks up a queue by name in this node's metadata image.
     pub fn queue(&self, vhost: &str, name: &str) -> Option<Arc<Queue>> {
         self.cluster.image.borrow().topology.vhost(vhost)?.queue(name).cloned()
     }
 
-    /// The queue of this name, for a caller that may do `action` to it. A caller that may not never learns whether the
-    /// queue exists.
+    /// Looks up a queue by name, and authorizes the caller to perform `action` on it. The permission is checked even if
+    /// the queue does not exist, so that an unauthorized caller cannot learn which queues exist.
     ///
     /// # Errors
-    /// The right that the caller lacks.
+    /// The caller lacks the permission.
     pub fn queue_for<A: Action>(
         &self,
         caller: &Caller,
@@ -366,7 +409,7 @@ impl QueueTopology {
         }
     }
 
-    /// `None` for the default exchange.
+    /// Looks up an exchange by name in this node's metadata image. Returns `None` for the default exchange.
     pub fn exchange(&self, vhost: &str, name: &str) -> Option<Arc<Exchange>> {
         self.cluster.image.borrow().topology.vhost(vhost)?.exchange(name).cloned()
     }
@@ -376,10 +419,11 @@ impl QueueTopology {
         self.change(caller, name, TopologyChange::AddVhost).await
     }
 
-    /// Makes a virtual host if it is missing, and sets its metadata. Below storage level 3 the metadata is not kept.
+    /// Creates a virtual host if it does not exist, and sets its metadata. Below storage level 3, the metadata is
+    /// discarded.
     ///
     /// # Errors
-    /// Rejected, or the controller cannot be reached.
+    /// The change is rejected, or the controller is unreachable.
     pub async fn describe_vhost(
         &self,
         caller: &Caller,
@@ -392,14 +436,17 @@ impl QueueTopology {
         self.change(caller, name, TopologyChange::AddVhostAs(metadata)).await
     }
 
-    /// Deletes a virtual host; its connections end soon after. Its queues are deleted first, each by its own command,
-    /// to keep the controller's applies short. After a failure some of them may be gone.
+    /// Deletes a virtual host, whose connections are closed soon afterward. Its queues are deleted first, with one
+    /// command each, so that no single command blocks the controller for long. After a failure, some of the queues may
+    /// already be deleted.
     pub async fn drop_vhost(&self, caller: &Caller, name: &str) -> Result<(), TopologyFailure> {
         self.cluster.access().authorize(
             caller,
             Run,
             TopologyCommand { vhost: name.to_owned(), change: TopologyChange::DropVhost },
         )?;
+
+        // The controller rejects the deletion of the default virtual host, so its queues must not be deleted here.
         let vhost = self.cluster.image().topology.vhost(name).filter(|_| name != DEFAULT_VHOST).cloned();
         let queues: Vec<_> = vhost.map(|vhost| vhost.queues.values().cloned().collect()).unwrap_or_default();
         let deleted =
@@ -408,20 +455,20 @@ impl QueueTopology {
         self.change(caller, name, TopologyChange::DropVhost).await
     }
 
-    /// The virtual hosts, by name.
+    /// Returns the names of all virtual hosts, in sorted order.
     pub fn vhosts(&self) -> Vec<String> {
         self.cluster.image.borrow().topology.vhosts.keys().map(ToString::to_string).collect()
     }
 
-    /// Whether there is such a virtual host.
     pub fn has_vhost(&self, vhost: &str) -> bool {
         self.cluster.image.borrow().topology.vhost(vhost).is_some()
     }
 
-    /// Where a message goes that is published to `exchange`, by this node's image.
+    /// Returns the queues that receive a message published to `exchange`, according to this node's metadata image. A
+    /// policy can supply the alternate exchange of any exchange on the route.
     ///
     /// # Errors
-    /// There is no such exchange.
+    /// The virtual host or the exchange does not exist.
     pub fn route(&self, vhost: &str, exchange: &str, message: &Routed<'_>) -> Result<Route, NoExchange> {
         let topology = self.cluster.image.borrow().topology.clone();
         let by_policy = |exchange: &Exchange| {

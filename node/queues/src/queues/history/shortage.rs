@@ -1,31 +1,35 @@
 //! Decides how much queue history a node deletes when its disk is nearly full.
-//! Deleted data takes a while to become free space, so the space that is about to be freed counts as free. The wait
-//! for a small amount has a timeout, because retention can keep the engine busy forever without freeing enough.
+//!
+//! The storage engine needs time to turn deleted data into free space. To avoid deleting more history than necessary,
+//! space that is about to be freed counts as free. This allowance has a timeout, because retention can keep the engine
+//! busy forever without freeing enough space.
 use std::time::Duration;
 
 use storage::engine::DiskUsage;
 
-/// How long a busy engine gets to count recent deletions, whose size is unknown until then.
+/// How long to wait for a busy storage engine to measure recent deletions, whose size is unknown until then.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long deleted data counts as free space, unless the engine is reclaiming all of the wanted space.
+/// How long deleted data counts as free space. There is no timeout while the storage engine is reclaiming at least the
+/// whole amount that must be free.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One measurement of a disk that is nearly full.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub disk: DiskUsage,
-    /// The bytes of deleted records that the replicas have not yet deleted from the engine.
+    /// The bytes of deleted records that the replicas have not yet removed from the storage engine.
     pub unpurged: u64,
 }
 
-/// The bytes of history to delete so that `wanted_free` bytes become free. `waited` is the time since the shortage
-/// began, or since history was last deleted.
+/// Returns how many bytes of history to delete so that the disk has `wanted_free` bytes free. `waited` is the time
+/// since the shortage began, or since history was last deleted.
 ///
-/// Two consecutive samples must agree, because a deletion that waits in the write queue shows in neither the replica
-/// nor the engine.
+/// The result is the smaller of the amounts for two consecutive samples. One sample can miss a deletion, because a
+/// deletion that waits in the write queue is counted by neither the replica nor the storage engine.
 pub(super) fn bytes_to_delete(wanted_free: u64, samples: [Sample; 2], waited: Duration) -> u64 {
     let [earlier, later] = samples.map(|Sample { disk, unpurged }| {
-        // The rewrite of a large disk can take minutes to reach its garbage. Deleted history would wait for it too.
+        // On a large disk, the storage engine can need minutes to rewrite the files that contain deleted data. Deleting
+        // history would not help, because that space would wait for the same rewrite.
         if disk.is_reclaiming && disk.reclaimable >= wanted_free {
             return 0;
         }

@@ -1,5 +1,8 @@
-//! Deletes queue history before it exhausts the disk quota of a virtual host or a topic prefix.
-//! Invariant: only history that a full disk could delete is deleted, and only from that tenant's queues.
+//! Deletes queue history before it exhausts the disk quota of a *tenant*, which is a virtual host or a topic prefix.
+//!
+//! Each node periodically compares the tenants' usage with their quotas, and trims the queues that it leads. Invariant:
+//! this deletes only history that could also be deleted for a full disk, and only from the queues of the tenant whose
+//! quota is nearly reached.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::TopicId;
@@ -11,17 +14,19 @@ use tokio::time::sleep;
 use super::{CHECK_INTERVAL, TRIM_DELAY};
 use crate::queues::QueueHistory;
 
-/// History is deleted above this share of a quota. It is below the share at which a health finding appears.
+/// History is deleted when a tenant uses more than this percentage of its quota. The value is below the threshold of
+/// the health warning, so that deletable history does not trigger the warning.
 const RECLAIM_PERCENT: u64 = 70;
 
-/// Some bytes of history in the queues of one tenant.
+/// An amount of one tenant's history, and the topics that contain it.
 #[derive(Default)]
 struct TenantHistory {
     topics: BTreeSet<TopicId>,
     bytes: u64,
 }
 
-/// All nodes see the same excess, so each deletes only in proportion to the history that it leads.
+/// Returns how many bytes this node deletes of a tenant's usage above `RECLAIM_PERCENT`. All nodes see the same excess,
+/// so each node deletes only a share, in proportion to the history of the queues that it leads (`led_bytes`).
 fn share_of_excess(usage: DiskQuotaUsage, led_bytes: u64) -> u64 {
     let excess = u128::from(usage.bytes_above(RECLAIM_PERCENT));
     let share = (excess * u128::from(led_bytes)).div_ceil(u128::from(usage.used_bytes));
@@ -29,7 +34,7 @@ fn share_of_excess(usage: DiskQuotaUsage, led_bytes: u64) -> u64 {
 }
 
 impl QueueHistory {
-    /// Never returns.
+    /// Periodically deletes the history of tenants that are close to their disk quotas. Never returns.
     #[doc(hidden)]
     pub async fn reclaim_tenant_history(self) {
         let logged = LogLimit::default();
@@ -53,7 +58,8 @@ impl QueueHistory {
         }
     }
 
-    /// The history to delete from the queues that this node leads.
+    /// Returns, for each tenant that is close to its quota, how much history to delete from the queues that this node
+    /// leads.
     fn plan_deletions(&self) -> Vec<TenantHistory> {
         let mut usage = self.cluster.disk_quotas().usage();
         usage.retain(|_, usage| usage.is_current && usage.bytes_above(RECLAIM_PERCENT) > 0);

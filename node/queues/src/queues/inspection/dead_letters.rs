@@ -1,4 +1,5 @@
-//! Where the dead letters of a queue have gone, and where a redrive would return those that a queue holds. Only reads.
+//! Shows which queues have received the dead letters of a queue, and to which queues a redrive would return the dead
+//! letters that a queue holds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +13,9 @@ use node_cluster::access::Permit;
 use crate::queues::{PEEK_MAX, PeekState, QueueInspection};
 
 impl QueueInspection {
-    /// Counts the first ready messages, at most `count`, by the queue that they died in. `None` counts those that never
-    /// died. A stream has nothing to redrive.
+    /// Examines up to `count` ready messages at the start of the queue, and counts them by the queue that dead-lettered
+    /// them. The key `None` counts the messages that are not dead letters. The result is empty for a stream, which
+    /// cannot be redriven.
     pub async fn origins(
         &self,
         queue: &Arc<Queue>,
@@ -39,7 +41,8 @@ impl QueueInspection {
         Ok(origins)
     }
 
-    /// The queues that have taken dead letters from `source`, as far as their leaders answer.
+    /// Returns the queues that have received dead letters from `source`. A queue whose leader does not respond is
+    /// omitted.
     pub async fn dead_letter_targets(&self, source: &Queue) -> Vec<Arc<Queue>> {
         let routes = self.dead_letter_routes().await;
         let image = self.cluster.image();
@@ -55,10 +58,13 @@ impl QueueInspection {
         targets
     }
 
+    /// Asks all live nodes for the pairs of logs between which dead letters have been sent.
     pub async fn dead_letter_routes(&self) -> Vec<DeadLetterRoute> {
         self.cluster.call_all(DeadLetterRoutes {}).await.concat()
     }
 
+    /// Returns the dead-letter routes whose target log this node leads. A target's replicated state records the sources
+    /// of its dead letters.
     #[doc(hidden)]
     pub fn dead_letter_routes_here(&self) -> Vec<DeadLetterRoute> {
         let mut routes = Vec::new();

@@ -1,5 +1,8 @@
-//! Shows operators a Redis stream, a JetStream stream or a bucket as its own clients see it, for every tool.
-//! Invariants: what those clients have deleted is not shown; a page is bounded in entries, in bytes and in time.
+//! Shows operators a Redis stream, a JetStream stream or a bucket as Redis or NATS clients see it: with entry ids,
+//! subjects and keys instead of raw records. This file also presents the configuration of a JetStream stream.
+//!
+//! Invariants: an entry that those clients have deleted is not shown, and each page is limited in its number of
+//! entries, its size and its search time.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,15 +25,15 @@ use utoipa::ToSchema;
 
 use crate::queues::{PEEK_MAX, QueueInspection};
 
-/// The fields that are shown of one entry.
+/// The maximum number of fields or headers that are shown for one entry.
 const FIELDS_MAX: usize = 16;
-/// How long a page goes on looking for more entries. The next page continues from there.
+/// How long one request searches for entries before it returns a partial page. The next page continues the search.
 const SEARCH_DURATION: Duration = Duration::from_secs(1);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const MARKER_TTL: &str = "subject_delete_marker_ttl";
 const NANOS_PER_MS: i64 = 1_000_000;
 
-/// The kinds of log whose clients see neither records nor AMQP's messages.
+/// The kinds of log that are shown as Redis or NATS entries, instead of as Kafka records or AMQP messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryForm {
     Redis,
@@ -48,7 +51,7 @@ impl EntryForm {
         }
     }
 
-    /// What the clients call a named cursor.
+    /// Returns the protocol's own term for a named cursor: a Redis consumer group or a JetStream consumer.
     pub fn cursor_noun(self) -> &'static str {
         match self {
             Self::Redis => "group",
@@ -57,14 +60,16 @@ impl EntryForm {
     }
 }
 
-/// Which entries to show.
+/// Selects one page of the entries of a stream or a bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryQuery<'a> {
-    /// The offset at which the page begins; by default the oldest or the newest.
+    /// The offset at which the page begins. By default, the page begins at the oldest entry, or at the newest entry if
+    /// `newest_first` is set.
     pub from: Option<i64>,
     pub newest_first: bool,
     pub limit: usize,
-    /// A subject, or a bucket's key; either may have wildcards. Without it, a bucket shows each key's last revision.
+    /// A subject or a bucket's key to match, which may contain wildcards. Without a filter, a bucket shows only the
+    /// latest revision of each key.
     pub filter: Option<&'a str>,
 }
 
@@ -102,7 +107,7 @@ pub struct EntryPage {
 }
 
 impl EntryReport {
-    /// `None` for a kind of log that has no [`EntryForm`].
+    /// Converts a stored entry to its report. Returns `None` for a kind of log that has no [`EntryForm`].
     pub(super) fn of(queue: &Queue, entry: &StreamEntry) -> Option<Self> {
         let form = EntryForm::of(queue.kind())?;
         let record = &entry.record;
@@ -117,6 +122,7 @@ impl EntryReport {
         }
 
         let value = record.value.as_deref().unwrap_or_default();
+        // JetStream sequence numbers and bucket revisions start at 1, whereas offsets start at 0.
         report.id = (report.offset + 1).to_string();
         report.value = Some(brief_text(value));
         report.value_bytes = value.len() as u64;
@@ -153,7 +159,7 @@ impl EntryReport {
         }
     }
 
-    /// The fields as `name=value`, with blanks between them.
+    /// Formats the fields as `name=value` pairs, separated by spaces.
     pub fn fields_text(&self) -> String {
         let mut each: Vec<_> = self.fields.iter().map(|field| format!("{}={}", field.name, field.value)).collect();
         if self.more_fields > 0 {
@@ -164,16 +170,18 @@ impl EntryReport {
 }
 
 impl QueueInspection {
-    /// Whether an ACL on the stream's name or on its topic lets the caller read it.
+    /// Returns whether an ACL on the stream's name or on its topic allows the caller to read the stream.
     fn may_read_by_acl(&self, caller: &Caller, stream: &StreamHandle) -> bool {
         let may_read = |guarded: &dyn Guarded| self.cluster.access().has_permissions(caller, Operation::Read, guarded);
         may_read(stream) || self.cluster.image().topic_by_id(stream.queue().topic).is_some_and(|topic| may_read(topic))
     }
 
-    /// A permit to read the entries.
+    /// Authorizes the caller to read the stream's entries. Any permission that would let the caller read the stream
+    /// over some protocol is sufficient: an ACL on the stream or its topic, or a RabbitMQ permission on the queue.
     ///
     /// # Errors
-    /// No door lets the caller read them. The ACL that is missing is listed, also in the mode `watch`.
+    /// The caller has none of these permissions. The missing ACL is recorded for operators, even in the authorization
+    /// mode `watch`.
     pub fn authorize_stream(
         &self,
         caller: &Caller,
@@ -189,7 +197,8 @@ impl QueueInspection {
         self.cluster.access().authorize(caller, Read, stream)
     }
 
-    /// Like [`Self::authorize_stream`] for what a page shows unasked: a rejection is neither listed nor logged.
+    /// Like [`Self::authorize_stream`], for entries that a console page shows without the user's explicit request. A
+    /// denial is neither recorded nor logged.
     pub fn readable_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> Option<Permit<Read, StreamHandle>> {
         let stream = StreamHandle::from_queue(queue.clone());
         if self.may_read_by_acl(caller, &stream)
@@ -200,7 +209,7 @@ impl QueueInspection {
         self.cluster.access().authorize_quietly(caller, Read, stream)
     }
 
-    /// One page of a stream or a bucket.
+    /// Returns one page of the entries of a stream or a bucket. Fails if the leader does not respond in time.
     pub async fn entries(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -227,6 +236,7 @@ impl QueueInspection {
         pattern: &str,
     ) -> Result<EntryPage, StreamError> {
         let limit = query.limit.clamp(1, PEEK_MAX);
+        // Read more entries than the page holds, because the first extra entry is where the next page begins.
         let count = if query.filter.is_some() { PEEK_MAX } else { limit + 1 };
         let mut span =
             ReadRange { backwards: query.newest_first, confirmed: true, ..ReadRange::tail(RangeBound::START, count) };
@@ -263,8 +273,9 @@ impl QueueInspection {
         }
     }
 
-    /// Whether the entry's key has a later revision below the offset `end`. The bucket's index answers, once for each
-    /// key, so a page costs the same however many keys the bucket has.
+    /// Returns whether the entry's key has a later revision below the offset `end`. Each key is looked up once in the
+    /// bucket's index and cached in `last_revisions`, so the cost of a page does not depend on the number of keys in
+    /// the bucket.
     async fn is_replaced(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -274,7 +285,7 @@ impl QueueInspection {
     ) -> Result<bool, StreamError> {
         let offset = entry.position.offset;
         let key = entry.subject(stream.name()).into_owned();
-        // Another door can write a key such as `*`, which a search would take for all keys.
+        // A client of another protocol can write a key such as `*`, which the search would interpret as a wildcard.
         if subject::has_wildcard(&key) {
             return Ok(false);
         }
@@ -290,8 +301,8 @@ impl QueueInspection {
         Ok(offset < last)
     }
 
-    /// The entries at these offsets, by offset. One that is deleted is absent. It searches, since the charts count
-    /// every other read as consumed.
+    /// Returns the entries at the given offsets, and omits those that are deleted. This uses a search instead of an
+    /// ordinary read, because the traffic charts count ordinary reads as consumed messages.
     pub async fn entries_at(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -325,20 +336,24 @@ async fn in_time<T>(read: impl Future<Output = Result<T, StreamError>>) -> Resul
     }
 }
 
-/// What precedes a key in the subjects of a bucket; empty for any other log.
+/// Returns the prefix `$KV.<bucket>.` that precedes the key in a bucket's subjects, or an empty string for any other
+/// log.
 fn key_prefix(queue: &Queue) -> String {
     let bucket = queue.name.strip_prefix(BUCKET_PREFIX).filter(|_| queue.kind() == LogKind::Bucket);
     bucket.map(|bucket| format!("$KV.{bucket}.")).unwrap_or_default()
 }
 
-/// The config of a JetStream stream or a bucket that is in force, as NATS' clients and operators see it. The door keeps
-/// a config in the stream's note, but a restore or an import may give the stream another name, subjects and limits.
+/// Returns the effective configuration of a JetStream stream or a bucket, as NATS clients and operators see it.
+///
+/// The stream's `note` stores the configuration that the client sent. A restore or an import may give the stream a
+/// different name, subjects and limits, so the stream's actual values override those in the note.
 pub fn stream_config(name: &str, stream: &SubjectStream) -> BTreeMap<String, Json> {
     let note: Json = serde_json::from_str(&stream.note).unwrap_or_default();
     let noted = &note["config"];
     let StreamLimits { messages, bytes, per_key, age_ms, window_ms, discard, retention, is_sealed, .. } = stream.limits;
     let count = |limit: Option<u64>| limit.and_then(|limit| i64::try_from(limit).ok()).unwrap_or(-1);
-    // The rules round a client's time up to milliseconds.
+    // The stream's limits round a client's duration up to milliseconds. Report the client's exact value in nanoseconds
+    // if it still rounds to the current limit.
     let nanos = |field: &str, ms: i64| {
         let whole = ms.saturating_mul(NANOS_PER_MS);
         let rounds_to_whole = |nanos: &i64| (1 + whole.saturating_sub(NANOS_PER_MS)..=whole).contains(nanos);
@@ -372,12 +387,13 @@ pub fn stream_config(name: &str, stream: &SubjectStream) -> BTreeMap<String, Jso
     config
 }
 
-/// A stream's config for people: the subjects first, durations with their unit, and no switch that is off.
+/// Formats a stream's configuration for display: the subjects come first, durations have a unit, and disabled options
+/// are omitted.
 pub fn config_in_words(config: &BTreeMap<String, Json>) -> Vec<(&str, String)> {
     let mut rows = Vec::new();
     for (name, value) in config {
         let text = match (name.as_str(), value, value.as_i64()) {
-            // The last two are only echoed: every stream is on disk, with the replicas of its topic.
+            // `num_replicas` and `storage` have no effect: every stream is on disk, and has the replicas of its topic.
             ("name" | "num_replicas" | "storage", ..) | (_, Json::Null | Json::Bool(false), _) => continue,
             ("max_age", _, Some(0)) | (_, _, Some(-1)) => "unlimited".to_owned(),
             ("max_age" | "duplicate_window" | MARKER_TTL, _, Some(nanos)) => {

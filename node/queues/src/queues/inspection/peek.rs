@@ -1,5 +1,8 @@
-//! Shows messages to operators without consuming them: properties and headers as JSON, the body on request. Bounded:
-//! `PEEK_MAX` messages per request, about a MiB as they are stored, and the budget of an `Unpacker`.
+//! Shows messages to operators without consuming them. Properties and headers are shown as JSON, and the body is
+//! included on request.
+//!
+//! One request returns at most `PEEK_MAX` messages and about 1 MiB of stored data. Because a compressed batch can be
+//! much larger in memory, the request also stops when it has used the decompression budget of its `Unpacker`.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -52,7 +55,8 @@ pub struct MessageReport {
 }
 
 impl QueueInspection {
-    /// Up to `count` messages from offset `from`, in any state. It may return fewer than exist.
+    /// Returns up to `count` messages, starting at the offset `from`, whatever their delivery state. Because of the
+    /// size limits, the result can be shorter even if more messages exist.
     pub async fn peek(
         &self,
         queue: &Permit<Read, Arc<Queue>>,
@@ -86,7 +90,7 @@ impl QueueInspection {
         Ok(reports)
     }
 
-    /// Every message of a stream is ready.
+    /// Reads the messages of a stream. A stream has no delivery state, so every message is reported as ready.
     async fn peek_stream(
         &self,
         queue: &Permit<Read, Arc<Queue>>,

@@ -1,12 +1,14 @@
-//! The header `x-delay` of `x-delayed-message` exchanges: milliseconds, as any number or as text. A delayed message
-//! carries it negated, as with RabbitMQ's plugin, so that it does not wait again when it is forwarded.
+//! Reads and rewrites the header `x-delay`, which tells an `x-delayed-message` exchange how many milliseconds to delay
+//! a message. The value may be any type of number, or a string. As in RabbitMQ's plugin, a delayed message is stored
+//! with the value negated, so that the message is not delayed again if it is republished.
 
 use model::limits::QUEUE_MS_MAX;
 use wire::amqp::{Properties, TableBuilder, Value};
 
 const NAME: &str = "x-delay";
 
-/// The delay in ms, 0 without one; `None` if it cannot be parsed.
+/// Returns the delay in milliseconds, which is 0 if the header is absent or negative. Returns `None` for a string that
+/// is not a number, and for a number that is not finite.
 pub(super) fn read(properties: &Properties) -> Option<i64> {
     let Some(value) = properties.headers.as_ref().and_then(|headers| headers.get(NAME)) else { return Some(0) };
     let float = |number: f64| if number.is_finite() { Some(number as i64) } else { None };
@@ -22,14 +24,14 @@ pub(super) fn read(properties: &Properties) -> Option<i64> {
     delay.map(|delay| delay.clamp(0, QUEUE_MS_MAX))
 }
 
-/// The properties with `x-delay` negated.
+/// Returns a copy of the properties with `x-delay` negated, which marks the delay as already applied.
 pub(super) fn over(properties: &Properties, delay_ms: i64) -> Properties {
     let headers = properties.headers.iter().flat_map(|headers| headers.iter());
     let headers = headers.fold(TableBuilder::default(), |table, (name, value)| match &*name {
         name if name == NAME.as_bytes() => table.put(name, &Value::I64(-delay_ms)),
         name => table.put(name, &value),
     });
-    // The table may grow by a few bytes. If that exceeds its limit, it stays unchanged.
+    // The new value can be a few bytes longer. If the table then exceeds its size limit, keep the original headers.
     let headers = headers.build().ok().or_else(|| properties.headers.clone());
     Properties { headers, ..properties.clone() }
 }

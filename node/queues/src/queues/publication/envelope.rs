@@ -1,5 +1,7 @@
-//! Checks the disk quotas of a message's queues before its body is read. A publisher without confirms would not notice
-//! a rejection, so its connection waits until this check passes, and the message is not checked again.
+//! Checks the disk quotas of a message's target queues before the message's body is read.
+//!
+//! A publisher without confirms would not notice that its message was rejected. Its connection therefore stops reading
+//! until this check passes, and the quotas are not checked again when the message is sent.
 use model::controller::security::{Operation, Resource};
 use model::exchange::Routed;
 use model::planted::{self, Bug};
@@ -11,7 +13,7 @@ use wire::amqp::{RawProperties, ShortStr};
 use crate::queues::Queues;
 use crate::queues::headers::MessageHeaders;
 
-/// The parts of a message that determine its queues.
+/// The parts of a message that determine its target queues. They arrive before the body.
 pub struct PublishEnvelope {
     pub exchange: ShortStr,
     pub routing_key: ShortStr,
@@ -19,7 +21,8 @@ pub struct PublishEnvelope {
 }
 
 impl PublishEnvelope {
-    /// A missing exchange or permission passes this check, so that [`Queues::admit`] reports it.
+    /// Routes the message, and checks the disk quota of each target queue. The check passes if the exchange does not
+    /// exist or the caller may not write to it, so that [`Queues::admit`] reports that error.
     ///
     /// # Errors
     /// One of the message's queues has reached its disk quota.

@@ -1,5 +1,7 @@
-//! Routes a checked message to its queues and reply mailboxes, sends it, and sums up their answers.
-//! Invariant: every copy is queued before `send` returns, so a publisher's messages keep their order.
+//! Routes a validated message to its queues and reply mailboxes, sends a copy to each, and combines their responses
+//! into one outcome for the publisher.
+//!
+//! Invariant: `send` enqueues every copy before it returns its future, so the messages of a publisher keep their order.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -20,31 +22,33 @@ use super::{InvalidMessage, Publication, delay};
 use crate::queues::replies::{ReplyAddress, ReplyOutcome};
 use crate::queues::{Message, PublishError, PublishOptions, Queues};
 
-/// A checked message with its receivers, not sent yet.
+/// A validated message whose receivers have been determined, and that has not been sent yet.
 #[must_use]
 pub struct Routing {
     publication: Publication,
     copies: Vec<(Arc<Queue>, Message)>,
     mailboxes: BTreeSet<ReplyAddress>,
-    /// The message as its mailboxes get it, if it has any.
+    /// The message encoded as a record batch for `mailboxes`, or `None` if there are no mailboxes.
     reply: Option<Bytes>,
-    /// The image that found no receiver may be stale.
+    /// The message had no receiver at first, and the controller did not confirm that the metadata image is up to date.
     is_doubtful: bool,
 }
 
-/// The outcome of a publish that is confirmed.
+/// The outcome of a publish that can be confirmed to the publisher.
 #[derive(Debug)]
 pub enum PublishOutcome {
-    /// A majority of each queue has the message. As in RabbitMQ, a queue that was deleted meanwhile counts too.
+    /// Every target queue has committed the message on a majority of its replicas. As in RabbitMQ, a queue that was
+    /// deleted in the meantime counts as a success.
     Routed,
-    /// No queue and no mailbox got this message.
+    /// No queue or mailbox received the message. The content is included so that it can be returned to the publisher.
     Unroutable(Box<Content>),
 }
 
-/// Why a publish is not confirmed. Some receivers may have the message.
+/// The reason why a publish cannot be confirmed. Some of the receivers may still have the message.
 #[derive(Debug, thiserror::Error)]
 pub enum NotConfirmed {
-    /// `error` is that of `queue`, the first queue that failed.
+    /// At least one queue failed. `queue` and `error` describe the first failure, and `taken` of the `all` target
+    /// queues accepted the message.
     #[error("queue '{}' did not confirm the message ({taken} of {all} queues accepted it): {error}", .queue.name)]
     Queue { queue: Arc<Queue>, error: PublishError, taken: usize, all: usize },
     #[error("the requester has too many unread replies")]
@@ -56,26 +60,28 @@ pub enum NotConfirmed {
 }
 
 impl NotConfirmed {
-    /// Whether the cluster is the cause, so that a later try may succeed.
+    /// Returns whether the publish failed because part of the cluster is unavailable, so that a retry may succeed.
     pub fn is_unavailable(&self) -> bool {
         matches!(self, Self::Queue { error: PublishError::Unavailable(_), .. } | Self::Doubtful)
     }
 
-    /// Whether the message had one queue, which is full or has reached its disk quota.
+    /// Returns whether the message had exactly one target queue, and that queue is full or has reached its disk quota.
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Queue { error: PublishError::Rejected | PublishError::DiskQuota(_), all: 1, .. })
     }
 }
 
 impl Publication {
-    /// Finds the receivers. If there are none it waits for an up-to-date image, since this node may have missed a
-    /// declaration. Fails if the exchange has been deleted since the check.
+    /// Finds the queues and mailboxes that receive the message. If there are none, waits for an up-to-date metadata
+    /// image and tries again, because this node may not know of a new binding yet. Fails if the exchange has been
+    /// deleted since [`Queues::admit`].
     pub async fn route(self) -> Result<Routing, InvalidMessage> {
         self.route_as_of(Instant::now()).await
     }
 
-    /// Like [`Self::route`], for a message that had arrived by `received`. Before the message counts as unroutable, the
-    /// image must have every binding that was confirmed by then. Messages that arrive together share that check.
+    /// Like [`Self::route`], for a message that arrived no later than `received`. The message counts as unroutable only
+    /// if the image contains every binding that was confirmed by that time. Messages that arrive together can therefore
+    /// share one check with the controller.
     pub async fn route_as_of(self, received: Instant) -> Result<Routing, InvalidMessage> {
         let routing = self.route_at_once()?;
         if routing.unroutable().is_none() || planted::is(Bug::StaleRouteTrusted) {
@@ -87,10 +93,11 @@ impl Publication {
         Ok(Routing { is_doubtful: !is_current, ..routing.publication.route_at_once()? })
     }
 
-    /// Finds the receivers in this node's image as it is.
+    /// Finds the receivers in this node's current metadata image, without checking whether the image is up to date.
     pub fn route_at_once(self) -> Result<Routing, InvalidMessage> {
         let copies = self.copies()?;
 
+        // A direct reply is published to the default exchange, with the address of a mailbox as its routing key.
         let mut mailboxes = BTreeSet::new();
         if self.content.exchange.is_empty() {
             mailboxes.extend(self.keys.iter().filter_map(ReplyAddress::in_routing_key));
@@ -106,7 +113,8 @@ impl Publication {
         Ok(routing)
     }
 
-    /// A copy for each queue; behind a delayed exchange, a delayed one.
+    /// Routes the message, and builds a copy for each target queue. A queue that is reached through a delayed-message
+    /// exchange gets a copy with the delay from the header `x-delay`.
     fn copies(&self) -> Result<Vec<(Arc<Queue>, Message)>, InvalidMessage> {
         let Self { ref vhost, ref content, ref headers, ttl_ms, unconfirmed, allows_duplicate, .. } = *self;
         let keys: Vec<_> = self.keys.iter().map(key_text).collect();
@@ -118,6 +126,7 @@ impl Publication {
             return Err(InvalidMessage::NoExchange(exchange.into_owned(), vhost.to_string()));
         };
 
+        // The deduplication key is a SHA-256 hash, so compute it only if a target queue might use it.
         let heeds_keys = self.queues.topology().may_heed_keys(&queues) || self.queues.topology().may_heed_keys(&late);
         let key = if heeds_keys { self.key() } else { None };
         let options = PublishOptions { priority: headers.0.priority, delay_ms: None, ttl_ms, key, is_kept: false };
@@ -143,23 +152,26 @@ impl Publication {
 }
 
 impl Routing {
-    /// The queues that get the message.
+    /// Returns the queues that will receive the message.
     pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         self.copies.iter().map(|(queue, _)| queue)
     }
 
+    /// Checks the disk quotas of all target queues, so that a transaction can fail before it sends any message.
+    ///
     /// # Errors
     /// One of the message's queues has reached its disk quota.
     pub fn check_disk_quotas(&self) -> Result<(), DiskQuotaReached> {
         self.queues().try_for_each(|queue| self.publication.queues.check_disk_quota(queue.topic))
     }
 
-    /// The message, if it has no receiver.
+    /// Returns the message's content if no queue or mailbox will receive it.
     pub fn unroutable(&self) -> Option<&Content> {
         (self.copies.is_empty() && self.mailboxes.is_empty()).then_some(&self.publication.content)
     }
 
-    /// Queues the message for its receivers; the future only waits for their answers. Dropping it takes nothing back.
+    /// Enqueues the message for all its receivers immediately. The returned future only waits for their responses, and
+    /// dropping it does not take back a copy that has been sent.
     pub fn send(self) -> impl Future<Output = Result<PublishOutcome, NotConfirmed>> {
         if self.unroutable().is_some() {
             self.publication.queues.metrics.queues.unroutable.inc();
@@ -171,7 +183,9 @@ impl Routing {
         for (queue, _) in &copies {
             targets.push(Target { queue: queue.clone(), traced: queues.traced(queue, || headers.0.clone()) });
         }
-        // Only a message without queues can turn out to be unroutable. Any other frees its body here.
+
+        // Only a message without target queues can be returned as unroutable. For any other message, release the
+        // content here instead of holding it until the queues confirm.
         let returnable = copies.is_empty().then_some(content);
         let sending = join_all(copies.into_iter().map(|(queue, message)| send_copy(&queues, queue, message)));
         let replying = join_all(mailboxes.iter().map(|address| queues.reply(*address, reply.clone())));
@@ -186,6 +200,7 @@ impl Routing {
             match returnable {
                 Some(_) if is_doubtful => Err(NotConfirmed::Doubtful),
                 Some(content) if !replied.contains(&ReplyOutcome::Taken) => {
+                    // The message was addressed to mailboxes, so the start of `send` did not count it as unroutable.
                     if !replied.is_empty() {
                         queues.metrics.queues.unroutable.inc();
                     }
@@ -197,8 +212,8 @@ impl Routing {
     }
 }
 
-/// A disk quota rejects only a message whose publisher waits for a confirm. Other messages were checked earlier, by
-/// their envelope or when their transaction was committed.
+/// Sends one copy to its queue. The disk quota is checked here only if the publisher waits for a confirm, and so learns
+/// of a rejection. Other messages were checked earlier, by `PublishEnvelope` or when their transaction committed.
 fn send_copy(queues: &Queues, queue: Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
     if (!message.unconfirmed || planted::is(Bug::DiskQuotaDrops))
         && let Err(reached) = queues.check_disk_quota(queue.topic)
@@ -208,7 +223,8 @@ fn send_copy(queues: &Queues, queue: Arc<Queue>, message: Message) -> BoxFuture<
     queues.delivery().queues().publish_to(Permit::node(queue), message)
 }
 
-/// The exchange is asked for again, since a transaction may have kept the message for long.
+/// Lists the permissions that sending a routed message requires. The permission on the exchange is checked again,
+/// because it may have been revoked while a transaction held the message.
 impl Guarded for Routing {
     fn permissions<'a>(&'a self, operation: security::Operation, image: &'a Image) -> Vec<Permission<'a>> {
         let Publication { vhost, content, keys, .. } = &self.publication;
@@ -228,14 +244,15 @@ impl Guarded for Routing {
     }
 }
 
-/// A queue that a copy was sent to.
+/// A queue to which a copy of the message was sent.
 struct Target {
     queue: Arc<Queue>,
     traced: Option<Traced>,
 }
 
 impl Queues {
-    /// Traces the answer of each target, and fails unless all have confirmed.
+    /// Logs the response of each target queue if the message is traced. Fails unless every queue has confirmed the
+    /// message or has been deleted.
     fn check_sent(&self, targets: &[Target], sent: &[Result<(), PublishError>]) -> Result<(), NotConfirmed> {
         let mut failed = None;
         for (target, outcome) in targets.iter().zip(sent) {

@@ -1,5 +1,9 @@
-//! Makes the log into which `flotilla restore` loads Redis' strings. Only an unused log can be loaded, so a new one
-//! takes the place of the old. Invariant: the old log goes only while it is sealed, and has no key by then.
+//! Creates the log into which `flotilla restore` loads Redis strings.
+//!
+//! A cluster has one log for all strings, and only an unused log can be loaded. If the log exists, the restore seals it
+//! so that no client can write, checks that it has no keys, and replaces it with a new log. If the check or the
+//! replacement fails, the restore removes the seal. Invariant: the old log is deleted only while it is sealed and
+//! empty.
 use std::time::Duration;
 
 use model::TopicId;
@@ -12,16 +16,18 @@ use super::NotRestored;
 use crate::queues::QueueRestore;
 use crate::queues::streams::strings::creation;
 
-/// How long, and how often, a restore asks the log's leader.
+/// How long a restore waits for the log's leader to report the state of the log.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl QueueRestore {
-    /// Returns the topic of the new log, which stays sealed until its load ends; `None` in a dry run.
+    /// Creates an empty log for the strings, and begins its load. Returns the id of the log's topic, or `None` in a dry
+    /// run. The log rejects writes until the load ends.
     pub(super) async fn begin_strings(&self, outline: Outline, dry_run: bool) -> Result<Option<TopicId>, NotRestored> {
         let image = self.cluster.image();
         let old = image.streams().strings().and_then(|log| Some((log, image.streams().subject_stream(log)?.limits)));
-        // An interrupted restore may have left a seal on keys, which only the real run lifts.
+        // An interrupted restore may have left the log sealed although it has keys. Skip this early check for a sealed
+        // log, so that a real run reaches `replace_if_empty`, which removes the seal.
         if old.is_some_and(|(_, limits)| !limits.is_sealed) && self.state_from(0).await?.keys > 0 {
             return Err(NotRestored::StringsExist);
         }
@@ -40,6 +46,7 @@ impl QueueRestore {
         }
     }
 
+    /// Seals the log, and replaces it with a new log if it has no keys. Otherwise, removes the seal and fails.
     async fn replace_if_empty(&self, log: &Queue, limits: StreamLimits) -> Result<(), NotRestored> {
         let version = limits.version + 1;
         let change = |version, is_sealed| {
@@ -48,6 +55,7 @@ impl QueueRestore {
         };
         change(version, true).await?;
 
+        // The number of keys is final only after the log's leader has applied the seal.
         let replaced = match self.state_from(version).await {
             Ok(state) if state.keys > 0 => Err(NotRestored::StringsExist),
             Ok(_) => self.streams.put_strings(creation(Some((log.topic, version)))).await.map_err(NotRestored::from),
@@ -59,7 +67,7 @@ impl QueueRestore {
         replaced
     }
 
-    /// The state of the log, once its limits have at least this version.
+    /// Polls the log's leader until the log's limits have at least this version, and returns the state of the log.
     async fn state_from(&self, version: u64) -> Result<StringsState, StreamError> {
         let until = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < until {

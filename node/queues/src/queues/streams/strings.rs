@@ -1,5 +1,7 @@
-//! Finds and makes the log of Redis' strings, which has one record for each key and never drops one by itself.
-//! Invariant: the handle carries no permission. Whoever uses it asks for the permissions to each key.
+//! Finds and creates the internal log that stores all Redis strings. The log keeps the latest record of each key. When
+//! it is full, it rejects writes instead of evicting keys.
+//!
+//! The log's handle is not a permit: the code that uses the handle must check the caller's permissions for each key.
 use model::controller::image::Configs;
 use model::controller::topology::{DEFAULT_VHOST, PutStrings, TopologyChange};
 use model::level::Level;
@@ -16,12 +18,15 @@ use node_delivery::{StreamError, StreamHandle, StringsState};
 
 use crate::queues::{KeyError, StreamLogs, TopologyFailure};
 
-/// How long the log knows the deduplication key of a write: longer than a gateway resends.
+/// How long the log remembers the deduplication key of a write. This must exceed the time for which a gateway retries
+/// the write.
 const WINDOW_MS: i64 = 120_000;
-/// Compaction frees removed records up to the last checkpoint, so a small segment keeps a log of few keys small.
+/// The segment size of the log. Compaction frees removed records only up to the last checkpoint, so small segments keep
+/// a log with few keys small on disk.
 const SEGMENT_BYTES: u64 = 4 << 20;
 
-/// A new log.
+/// Returns the command that creates the log. `replaces` identifies a sealed log to replace, by its topic id and the
+/// version of its limits.
 pub(crate) fn creation(replaces: Option<(TopicId, u64)>) -> PutStrings {
     let limits = StreamLimits {
         version: 1,
@@ -37,20 +42,23 @@ pub(crate) fn creation(replaces: Option<(TopicId, u64)>) -> PutStrings {
 }
 
 impl StreamLogs {
-    /// The log in this node's image, which may lag: `None` means no strings only after `check_image_anew`.
-    /// A restore replaces an empty log, whose handles then get [`StreamError::Deleted`].
+    /// Looks up the log in this node's metadata image. The image may be stale, so `None` proves that no strings exist
+    /// only after a call to `check_image_anew`. If a restore replaces the log, operations on an earlier handle fail
+    /// with [`StreamError::Deleted`].
     pub fn strings_log(&self) -> Option<StreamHandle> {
         self.cluster.image.borrow().streams().strings().cloned().map(StreamHandle::from_queue)
     }
 
-    /// Makes the log if it is missing. The caller has checked the permission to write a key.
+    /// Returns the log, and creates it if it does not exist. The caller must have checked the permission to write a
+    /// key.
     pub async fn ensure_strings_log(&self) -> Result<StreamHandle, KeyError> {
         if let Some(log) = self.strings_log() {
             return Ok(log);
         }
         self.cluster.metadata().require(Level::V5).await.map_err(StreamError::Level)?;
 
-        // Of two first writers the controller rejects one, whose image has the log by then.
+        // If two nodes create the log concurrently, the controller rejects the second command. The second node's image
+        // contains the log by then, so look up the log before checking the result.
         let made = Box::pin(self.put_strings(creation(None))).await;
         match self.strings_log() {
             Some(log) => Ok(log),
@@ -58,12 +66,13 @@ impl StreamLogs {
         }
     }
 
-    /// `None` if no string was ever set.
+    /// Asks the log's leader for the number of keys and the size of the log. Returns `None` if the log does not exist.
     pub async fn strings_state(&self) -> Result<Option<StringsState>, PeerCallError> {
         let Some(log) = self.strings_log().map(|log| log.group()) else { return Ok(None) };
         self.cluster.call_leader(log, Strings { log }).await.map(Some)
     }
 
+    /// Serves the request that [`Self::strings_state`] sends. Fails unless this node leads the log.
     #[doc(hidden)]
     pub fn strings_state_here(&self, log: GroupId) -> Result<StringsState, RemoteError> {
         let state = self.log.current_leader(log)?.raft().partition(|machine| {

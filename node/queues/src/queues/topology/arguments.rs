@@ -1,18 +1,19 @@
-//! Arguments of queues, exchanges, policies and bindings as people type them on the command line or in the console:
-//! units are resolved, and a misspelt name is rejected. Declarations take any name, as AMQP clients expect, so only
-//! this parser can catch the typo.
+//! Parses the arguments of queues, exchanges, policies and bindings that an operator types on the command line or in
+//! the console. The parser converts durations and sizes with units to numbers, and rejects a misspelled name. A
+//! declaration accepts any argument name, as AMQP clients expect, so only this parser can detect a typo.
 
 use node_base::config::units::{QuantityError, Unit};
 
 use super::values::{Scalar, Values};
 
-/// How the text of a value is read.
+/// Determines how the text of an argument's value is parsed.
 #[derive(Clone, Copy)]
 enum Kind {
+    /// A duration or a size, which may have a unit.
     Quantity(Unit),
-    /// Text, even if it looks like a number.
+    /// The value remains a string, even if it looks like a number.
     Text,
-    /// A number or a boolean if the text parses as one, else text.
+    /// The value becomes an integer or a boolean if it parses as one, and otherwise remains a string.
     Literal,
 }
 
@@ -45,7 +46,7 @@ const EXCHANGE: &[(&str, Kind)] = &[
     ("hash-property", Kind::Text),
 ];
 
-/// Why an argument is rejected.
+/// The reason why a typed argument is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ArgumentError {
     #[error("{name} would have no effect; did you mean {meant}?")]
@@ -54,18 +55,18 @@ pub enum ArgumentError {
     Quantity(#[from] QuantityError),
 }
 
-/// What the arguments belong to.
+/// The kind of object whose arguments are parsed, which determines the known argument names.
 #[derive(Clone, Copy)]
 pub enum ArgumentsOf {
     Queue,
     Exchange,
     Policy,
-    /// A binding may match any header, so every name is taken.
+    /// A binding may match on any header, so every argument name is accepted.
     Binding,
 }
 
 impl ArgumentsOf {
-    /// The names that have an effect. Policies write them without `x-`.
+    /// Returns the arguments that have an effect on this kind of object. A policy names them without the prefix `x-`.
     fn known(self) -> Vec<(&'static str, Kind)> {
         match self {
             Self::Queue => QUEUE.to_vec(),
@@ -75,7 +76,7 @@ impl ArgumentsOf {
         }
     }
 
-    /// What the argument `name` counts, if it is a time or a size.
+    /// Returns the unit of the argument `name` if its value is a duration or a size.
     pub fn unit(self, name: &str) -> Option<Unit> {
         match self.known().into_iter().find(|(known, _)| *known == name) {
             Some((_, Kind::Quantity(unit))) => Some(unit),
@@ -83,7 +84,7 @@ impl ArgumentsOf {
         }
     }
 
-    /// Whether `name` is a known argument. Fails if it only resembles one.
+    /// Returns whether `name` is a known argument. Fails if `name` looks like a misspelling of a known argument.
     pub fn has_effect(self, name: &str) -> Result<bool, ArgumentError> {
         let known = self.known();
         if known.iter().any(|(known, _)| *known == name) {
@@ -95,7 +96,8 @@ impl ArgumentsOf {
         }
     }
 
-    /// The values for a declaration. `note` gets what a number with a unit means, and warnings.
+    /// Parses pairs of name and text into the arguments of a declaration. `note` receives messages for the operator:
+    /// how a number with a unit was interpreted, and which arguments have no effect.
     pub fn read(self, typed: Vec<(String, String)>, mut note: impl FnMut(String)) -> Result<Values, ArgumentError> {
         let known = self.known();
         let mut values = Values::new();
@@ -122,14 +124,15 @@ fn stem(name: &str) -> &str {
     name.strip_prefix("x-").unwrap_or(name)
 }
 
-/// Whether two names differ only in `x-`, case, separators or one typo.
+/// Returns whether two argument names differ only in the prefix `x-`, in case, in separators, or by one typo. The name
+/// `ttl` resembles every name that ends in `-ttl`.
 fn resembles(typed: &str, known: &str) -> bool {
     let letters = |name: &str| stem(&name.trim().to_lowercase().replace(['_', '.'], "-")).replace('-', "");
     let typed = letters(typed);
     strsim::osa_distance(&typed, &letters(known)) <= 1 || (typed == "ttl" && known.ends_with("-ttl"))
 }
 
-/// Parses an integer or a boolean; anything else stays text.
+/// Parses `text` as an integer or a boolean, and otherwise keeps it as a string.
 fn literal(text: String) -> Scalar {
     text.parse().map(Scalar::Int).or_else(|_| text.parse().map(Scalar::Bool)).unwrap_or(Scalar::Text(text))
 }

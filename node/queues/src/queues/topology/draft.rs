@@ -1,6 +1,9 @@
-//! Many declarations at once. Each is tried on a private copy of the image by the controller's own rules, so that only
-//! those that change something are proposed. The controller still decides: other clients may change the topology in
-//! between.
+//! Validates many declarations before any of them is committed, for imports, manifests and restores.
+//!
+//! A [`Draft`] is a private copy of the metadata image. Each declaration is applied to the copy with the controller's
+//! own code, which reveals errors and shows whether the declaration changes anything. The caller then commits only the
+//! commands that change something, or none in a dry run. The controller can still reject a command, because other
+//! clients may change the topology in the meantime. The commands are not committed atomically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,30 +24,31 @@ use super::{
 };
 use crate::queues::QueueTopology;
 
-/// How often one change is proposed, each time with the deadline of a controller command.
+/// The maximum number of attempts to commit one command. Each attempt has the full timeout of a controller command.
 const ATTEMPTS: usize = 6;
-/// How long a new queue is given to elect a leader.
+/// How long to wait for a new partition to elect its first leader.
 const LED_WITHIN: Duration = Duration::from_secs(30);
-/// How often a new queue is checked for a leader.
+/// The interval at which a new partition is checked for a leader.
 const LEADER_CHECK: Duration = Duration::from_millis(10);
 
+/// An object that must exist in the topology, as input to [`Draft::declare`].
 #[derive(Debug)]
 pub enum Declaration {
     Vhost {
         name: String,
-        /// `None` keeps the metadata that the virtual host has.
+        /// If this is `None`, an existing virtual host keeps its metadata.
         metadata: Option<VhostMetadata>,
     },
     Policy(PolicyDeclaration),
     Queue(QueueDeclaration),
     Stream(StreamDeclaration),
     Exchange(ExchangeDeclaration),
-    /// The exchange `amq.nats` of a virtual host.
+    /// The exchange `amq.nats` in the virtual host with this name.
     SubjectsExchange(String),
     Binding(BindingReport),
 }
 
-/// The image as it would be after the declarations so far.
+/// A private copy of the metadata image, to which the declarations so far have been applied.
 pub struct Draft {
     image: Image,
     terms: Terms,
@@ -56,19 +60,21 @@ impl Draft {
         &self.image
     }
 
-    /// Applies any command of the controller to the draft.
+    /// Applies an arbitrary controller command to the draft, and returns the outcome that the controller would produce.
     #[doc(hidden)]
     pub fn try_command(&mut self, command: Command) -> Outcome {
         command.on(self.terms.clone()).try_on(&mut self.image)
     }
 
+    /// Applies a quota change to the draft.
+    ///
     /// # Errors
     /// The controller would reject the change.
     pub fn set_quota(&mut self, change: QuotaChange) -> Result<(), controller::Error> {
         self.image.set_quota(change)
     }
 
-    /// Gives the command that makes `wanted`, or `None` if it is there already.
+    /// Applies a declaration to the draft. Returns the command to commit, or `None` if the declaration changes nothing.
     ///
     /// # Errors
     /// The controller would reject the command.
@@ -92,28 +98,35 @@ impl Draft {
             }
             Declaration::Binding(one) => (TopologyChange::Bind(one.clone().into()), one.vhost),
         };
+
+        // Use the newest form of the command that the cluster's storage level allows.
         let change = if self.has_level3 { change.at_level3() } else { change };
         let change = if self.image.require(Level::V4).is_ok() { change.at_level4() } else { change };
         let change = if self.image.require(Level::V6).is_ok() { change.at_level6() } else { change };
+
+        // The controller does not validate `x-ordered-by`, so the node that proposes a declaration must do so.
         self.image.check_order(&vhost, &change)?;
         if let Some(new) = change.new_queue()
             && let Some(known) = self.image.topology.vhost(&vhost).and_then(|vhost| vhost.queue(&new.name))
         {
             known.check_same_order(&new.spec)?;
         }
+
         let change = self.image.streams().with_streams(&vhost, change)?;
         let command = TopologyCommand { vhost, change };
         Ok(self.image.try_topology(command.clone(), &self.terms)?.then_some(command))
     }
 
-    /// Whether a command of this draft makes an ordinary queue of the type `stream`.
+    /// Returns whether a command of this draft declares a queue that has the type `stream` but is an ordinary queue,
+    /// which happens while streams are disabled.
     pub fn is_stream_in_name_only(&self, command: &TopologyCommand) -> bool {
         let queue = |new: &NewQueue| self.image.topology.vhost(&command.vhost)?.queue(&new.name).cloned();
         command.change.new_queue().and_then(queue).is_some_and(|queue| queue.is_stream_in_name_only())
     }
 
-    /// The queues without a type that get a delivery limit from a policy, and have none in `before`. In RabbitMQ they
-    /// are classic queues, which a policy gives no limit.
+    /// Returns the queues without a declared type that get a delivery limit from a policy in this draft, and have no
+    /// limit in `before`. RabbitMQ treats such queues as classic queues and ignores the limit, so an operator may not
+    /// expect it.
     pub fn newly_limited(&self, before: &Image) -> Vec<Arc<Queue>> {
         let policies_now = Policies::default();
         let policies_before = Policies::default();
@@ -143,10 +156,11 @@ impl QueueDeclaration {
 }
 
 impl QueueTopology {
-    /// The change that declaring this queue would make, so that a form can check it and its permissions beforehand.
+    /// Returns the change that declaring this queue would commit, so that the console can validate the declaration and
+    /// check its permissions in advance.
     ///
     /// # Errors
-    /// An argument is rejected.
+    /// An argument of the queue is invalid.
     pub fn preview_queue(&self, wanted: &QueueDeclaration) -> Result<TopologyChange, TopologyError> {
         let change = wanted.change()?.at_level3();
         self.cluster.image().check_order(&wanted.vhost, &change)?;
@@ -154,22 +168,23 @@ impl QueueTopology {
         Ok(self.as_committed(&wanted.vhost, change))
     }
 
-    /// A draft that starts from everything that the controller has committed.
+    /// Returns a draft that starts from everything that the controller has committed.
     ///
     /// # Errors
-    /// The controller cannot be reached.
+    /// The controller is unreachable.
     pub async fn draft(&self) -> Result<Draft, TopologyFailure> {
         let has_level3 = self.cluster.metadata().has_level3().await;
-        // A stale image would show deleted things as present.
+        // A stale image could still contain a deleted object, and the draft would then skip its declaration.
         self.refresh().await?;
         let image = Image::clone(&self.cluster.image());
         Ok(Draft { terms: self.cluster.metadata().terms(&image), image, has_level3 })
     }
 
-    /// Checks a command of a [`Draft`] for a dry run. A new virtual host will be the caller's own.
+    /// Checks that the caller may commit a command of a [`Draft`], without committing it. A command in a virtual host
+    /// that does not exist yet always passes, because the creator of a virtual host gets all permissions in it.
     ///
     /// # Errors
-    /// The right that the caller lacks.
+    /// The caller lacks a permission.
     pub fn try_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), Forbidden> {
         let change = self.as_committed(&command.vhost, command.change.clone());
         if self.has_vhost(&command.vhost) {
@@ -178,11 +193,11 @@ impl QueueTopology {
         Ok(())
     }
 
-    /// Proposes a command of a [`Draft`], and waits until a new queue has a leader.
-    /// The caller calls [`node_cluster::Cluster::spread`] after the last one.
+    /// Commits a command of a [`Draft`], and waits a limited time until a new queue has a leader. This does not wait
+    /// for the other nodes to learn of the change: call `spread` on `Cluster::metadata` after the last command.
     ///
     /// # Errors
-    /// Rejected, or the controller cannot be reached for about a minute.
+    /// The command is rejected, or the controller is unreachable for about a minute.
     pub async fn commit_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), TopologyFailure> {
         for attempt in 1.. {
             match self.commit(caller, command.clone()).await {
@@ -203,7 +218,7 @@ impl QueueTopology {
     }
 }
 
-/// Waits a limited time for a new partition to elect a leader.
+/// Waits until a new partition has elected a leader. Returns without an error if `LED_WITHIN` passes first.
 pub async fn await_first_leader(base: &Base, group: GroupId) {
     let deadline = Instant::now() + LED_WITHIN;
     while base.leader(group).node.is_none() && Instant::now() < deadline {

@@ -1,5 +1,9 @@
-//! Deletes exclusive queues whose node could not: a restarted node deletes those of its earlier process, and the
-//! controller's leader deletes those of dead nodes and of nodes that have disconnected their clients.
+//! Deletes the exclusive queues whose connections no longer exist.
+//!
+//! A node normally deletes an exclusive queue when the owning connection closes, but cannot do so if it crashes or
+//! loses contact with the cluster. Every node therefore runs a loop with two tasks. A restarted node deletes the
+//! exclusive queues of its previous process. The controller's leader deletes those of dead nodes, and of nodes that
+//! have disconnected their clients. A failed deletion is retried in the next iteration.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,27 +16,32 @@ use tokio::time::sleep;
 
 use crate::queues::QueueTopology;
 
-/// How often exclusive queues are checked for an owner that has ended.
+/// The interval between two searches for exclusive queues whose connections no longer exist.
 const OWNER_CHECK: Duration = Duration::from_secs(1);
-/// How many queues of disconnected clients are deleted concurrently.
+/// The number of exclusive queues of disconnected clients that are deleted concurrently.
 const DELETIONS_MAX: usize = 64;
 
 impl QueueTopology {
-    /// Runs until the node stops.
+    /// Periodically deletes the exclusive queues whose connections no longer exist. Runs until the node stops.
     pub async fn delete_orphans(self) {
         let mut checked_version = None;
         loop {
             let earlier = self.cluster.image();
             sleep(OWNER_CHECK).await;
             let image = self.cluster.image();
-            // A leader that is cut off, or has just stood still, hears nobody.
+
+            // A controller leader that has lost its quorum, or whose process was just paused, has missed heartbeats. It
+            // would mistake healthy nodes for dead ones.
             let has_quorum = self.cluster.router.controller().is_some_and(|controller| controller.status_now().leads());
             let leads = has_quorum && self.cluster.router.tick().is_none();
-            // This node's own queues need one check per image; other nodes can die without a new image.
+            // The queues of this node's previous process need only one check per image version. The leader checks in
+            // every iteration, because another node can fail without a change to the image.
             if checked_version == Some(image.version) && !leads {
                 continue;
             }
             checked_version = Some(image.version);
+
+            // Delete the exclusive queues of every process of this node except the current one.
             let node = self.cluster.node_id();
             let but = Some(self.owner(0).boot);
             for vhost in self.orphaned(&image) {
@@ -59,7 +68,7 @@ impl QueueTopology {
         }
     }
 
-    /// The virtual hosts with exclusive queues of an earlier process of this node.
+    /// Returns the virtual hosts that contain exclusive queues of a previous process of this node.
     fn orphaned(&self, image: &Image) -> Vec<String> {
         let here = self.owner(0);
         let mut orphaned = Vec::new();
@@ -71,11 +80,11 @@ impl QueueTopology {
         orphaned
     }
 
-    /// The exclusive queues whose nodes are dead, or are out of service and have closed all AMQP connections. The
-    /// library's in-process connections stay open, but declare no exclusive queues.
+    /// Returns the exclusive queues whose nodes are dead, or are out of service and have closed all AMQP connections.
+    /// The in-process connections of the embedded library stay open, but they declare no exclusive queues.
     ///
-    /// `earlier` must be older than the nodes' last heartbeats. It then lacks any queue that a client has declared
-    /// after its node has recovered.
+    /// The image `earlier` must be older than the nodes' latest heartbeats. It then cannot contain a queue that a
+    /// client declared after its node recovered.
     fn disconnected(&self, earlier: &Image) -> Vec<Arc<Queue>> {
         let has_disconnected = |node: NodeId| {
             self.cluster.router.is_gone(node)
@@ -92,7 +101,8 @@ impl QueueTopology {
         found
     }
 
-    /// Deletes each queue by its id. `DropOwned` could commit after the node has recovered, and delete its new queues.
+    /// Deletes each queue individually by its topic id, and stops after a failure. A single `DropOwned` command would
+    /// be unsafe: it could commit after the owning node has recovered, and delete that node's new queues.
     async fn delete_all(&self, orphans: &[Arc<Queue>]) {
         for chunk in orphans.chunks(DELETIONS_MAX) {
             // A client may have declared a new queue on the same topic in the meantime.

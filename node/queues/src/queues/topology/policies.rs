@@ -1,4 +1,8 @@
-//! Policies as operators read and write them.
+//! Sets, deletes and lists policies, and computes the effective arguments of a queue.
+//!
+//! As in RabbitMQ, a policy supplies arguments to the queues and exchanges whose names match its pattern, and only the
+//! matching policy with the highest priority applies. The controller only stores the policies. Each node matches them
+//! against the names itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,6 +72,7 @@ pub(super) fn definition(policy: &Policy) -> Values {
 }
 
 impl PolicyDeclaration {
+    /// Validates the pattern and the definition, and converts the declaration to the form that the controller stores.
     pub fn policy(&self) -> Result<Policy, TopologyError> {
         let Self { pattern, apply_to, priority, definition, .. } = self;
         let no_pattern =
@@ -85,7 +90,7 @@ impl PolicyDeclaration {
 }
 
 impl QueueTopology {
-    /// All policies, by virtual host and name.
+    /// Lists all policies with the queues that they apply to, sorted by virtual host and name.
     pub fn policy_reports(&self) -> Vec<PolicyReport> {
         let image = self.cluster.image();
         let mut reports = Vec::new();
@@ -124,18 +129,23 @@ impl QueueTopology {
         reports
     }
 
-    /// Whether the policy gains or loses the queue when it is set again: only the type decides, and no other policy
-    /// comes first.
+    /// Returns whether setting the policy again would make it start or stop applying to the queue. A policy that was
+    /// set below storage level 3 treats a queue without a type as a quorum queue, whereas a newer policy treats it as a
+    /// classic queue. The difference matters only if the pattern matches and no other policy takes precedence.
     fn changes_if_set_again(&self, image: &Image, policy: &Arc<Policy>, queue: &Queue) -> bool {
         let applies = |other: &Policy| std::ptr::eq(other, &**policy) || other.takes(&queue.spec);
         let first = || self.cluster.policies.find(&image.topology, &queue.vhost, &queue.name, applies);
         policy.changes_if_set_again(&queue.spec) && first().is_some_and(|(_, first)| Arc::ptr_eq(&first, policy))
     }
 
-    /// Creates or replaces a policy. Queues follow it shortly; existing messages keep their time to live.
+    /// Creates or replaces a policy. The matching queues apply it shortly afterward, but their existing messages keep
+    /// their TTL.
     pub async fn set_policy(&self, caller: &Caller, wanted: PolicyDeclaration) -> Result<(), TopologyFailure> {
         let policy = wanted.policy()?;
         let PolicyDeclaration { vhost, name, .. } = wanted;
+
+        // As in RabbitMQ, a policy's delivery limit does not apply to classic queues. The form of the command that
+        // exempts them requires storage level 4.
         let spares_classic =
             policy.definition.delivery_limit.is_some() && self.cluster.metadata().require(Level::V4).await.is_ok();
         let change = TopologyChange::SetPolicy { name, policy };
@@ -146,17 +156,19 @@ impl QueueTopology {
     /// Deletes a policy.
     ///
     /// # Errors
-    /// Rejected, or the controller cannot be reached.
+    /// The deletion is rejected, or the controller is unreachable.
     pub async fn drop_policy(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
         self.change(caller, vhost, TopologyChange::DropPolicy { name: name.to_owned() }).await
     }
 
-    /// The effective arguments of a queue: its own merged with its policy's.
+    /// Returns the policy that applies to a queue, and the queue's effective arguments: its declared arguments merged
+    /// with those of the policy.
     pub fn rules(&self, queue: &Queue) -> Rules {
         self.cluster.policies.rules(&self.cluster.image(), queue)
     }
 
-    /// Whether any of these queues may deduplicate.
+    /// Returns whether any of these queues might deduplicate messages, in which case a message needs a deduplication
+    /// key. To avoid matching patterns, every policy with a deduplication window in the queue's virtual host counts.
     pub fn may_heed_keys(&self, queues: &[Arc<Queue>]) -> bool {
         let image = self.cluster.image.borrow();
         let by_policy = |queue: &Queue| {

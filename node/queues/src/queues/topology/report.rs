@@ -1,4 +1,11 @@
-//! The topology as operators read and write it: plain values, with the names that AMQP has for them.
+//! Presents the topology to operators, in the types that the HTTP API, the console and the command line share.
+//!
+//! The metadata image holds only definitions, whereas an operator also wants to see message counts. [`QueueReports`]
+//! reads the definitions from this node's image, and asks the leaders of the queues for their statistics. If a leader
+//! does not respond, the queue is still reported, without statistics. The `...Declaration` types are the corresponding
+//! inputs: `QueueReports` parses them and passes them to `QueueTopology`.
+//!
+//! The doc comments on the types that derive `ToSchema` are published in the OpenAPI document.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -246,7 +253,8 @@ impl ExchangeDeclaration {
 }
 
 impl QueueReport {
-    /// `None` for a stream in the report of a node that does not tell the kinds of stream apart.
+    /// Returns the kind of the reported log. Returns `None` for a stream if the report comes from an older node, which
+    /// does not distinguish the kinds of stream.
     pub fn known_kind(&self) -> Option<LogKind> {
         LogKind::of_key(&self.log_kind).or((self.kind != QueueKind::Stream).then_some(LogKind::Queue))
     }
@@ -272,7 +280,7 @@ impl QueueReports {
         Self { cluster, delivery, topology, history }
     }
 
-    /// All virtual hosts, by name.
+    /// Lists all virtual hosts, sorted by name.
     pub fn vhosts(&self) -> Vec<VhostReport> {
         let image = self.cluster.image();
         let of = VhostReport::of;
@@ -280,7 +288,7 @@ impl QueueReports {
         vhosts.map(|(name, vhost)| of(name, vhost)).collect()
     }
 
-    /// All queues, by name.
+    /// Lists all queues with their statistics, sorted by virtual host and name.
     pub async fn queues(&self) -> Vec<QueueReport> {
         let all_stats = self.delivery.reports().all_queue_stats().await;
         let image = self.cluster.image();
@@ -291,7 +299,7 @@ impl QueueReports {
         queues.map(row).collect()
     }
 
-    /// All queues but the exclusive ones, as they were declared.
+    /// Lists the declarations that would recreate all queues, except the exclusive ones.
     pub fn queue_declarations(&self) -> Vec<QueueDeclaration> {
         let image = self.cluster.image();
         let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
@@ -305,7 +313,7 @@ impl QueueReports {
         queues.filter(|queue| queue.spec.exclusive.is_none()).map(declared).collect()
     }
 
-    /// One queue.
+    /// Reports one queue, including the details that the list of all queues omits.
     pub async fn queue(&self, queue: &Queue) -> QueueReport {
         let delivery = &self.delivery;
         let reports = delivery.reports();
@@ -342,7 +350,7 @@ impl QueueReports {
         }
     }
 
-    /// All exchanges but the default ones, by name.
+    /// Lists all exchanges except the default exchanges, sorted by virtual host and name.
     pub fn exchanges(&self) -> Vec<ExchangeReport> {
         let image = self.cluster.image();
         let of = |(vhost, exchange): (&str, &Exchange)| ExchangeReport::of(vhost, exchange);
@@ -350,14 +358,14 @@ impl QueueReports {
         vhosts.flat_map(|(name, vhost)| vhost.exchanges.values().map(move |one| (&**name, &**one))).map(of).collect()
     }
 
-    /// All bindings but those of the default exchanges, by their exchange.
+    /// Lists all bindings, grouped by source exchange. The implicit bindings of the default exchanges are omitted.
     pub fn bindings(&self) -> Vec<BindingReport> {
         let image = self.cluster.image();
         let vhosts = image.topology.vhosts.iter();
         vhosts.flat_map(|(name, vhost)| vhost.bindings().map(move |one| BindingReport::of(name, one))).collect()
     }
 
-    /// The bindings of one queue, in the same order.
+    /// Lists the bindings whose destination is this queue, in the same order as [`Self::bindings`].
     pub fn bindings_of(&self, vhost: &str, queue: String) -> Vec<BindingReport> {
         let image = self.cluster.image();
         let Some(topology) = image.topology.vhost(vhost) else { return Vec::new() };
@@ -365,6 +373,7 @@ impl QueueReports {
         bindings.map(|binding| BindingReport::of(vhost, Binding::clone(binding))).collect()
     }
 
+    /// Declares a queue, and returns its report.
     pub async fn declare_wanted_queue(
         &self,
         caller: &Caller,
@@ -374,6 +383,7 @@ impl QueueReports {
         Ok(self.queue(&queue).await)
     }
 
+    /// Declares a queue without building its report, which would need requests to the queue's leader.
     pub async fn declare_queue_of(
         &self,
         caller: &Caller,
@@ -382,6 +392,7 @@ impl QueueReports {
         self.topology.declare_queue(caller, &wanted.vhost, &wanted.name, wanted.spec()?).await
     }
 
+    /// Declares an exchange, and returns its report.
     pub async fn declare_wanted_exchange(
         &self,
         caller: &Caller,

@@ -1,5 +1,7 @@
-//! Declares a stream as Redis or NATS would have made it, for imports and restores.
-//! Invariant: a declaration never changes a stream that exists, since a new limit could delete its messages.
+//! Describes a Redis stream, a JetStream stream or a bucket, so that an import or a restore can create it exactly as a
+//! Redis or NATS client would have.
+//!
+//! Invariant: a declaration never changes an existing stream, because a new limit could delete the stream's messages.
 
 use model::controller::internal::STRINGS_TOPIC;
 use model::controller::topology::{
@@ -13,15 +15,17 @@ use model::subject;
 use node_cluster::random_topic_id;
 use serde::{Deserialize, Serialize};
 
+/// The definition of a Redis stream, a JetStream stream or a bucket, as exports and backups contain it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamDeclaration {
     pub vhost: String,
     pub name: String,
-    /// `None` for what Redis has made. The version of the limits does not count.
+    /// The subjects and limits of a JetStream stream or a bucket, or `None` for a Redis log. The version number of the
+    /// limits is ignored.
     pub rules: Option<SubjectStream>,
 }
 
-/// Why a stream cannot be declared.
+/// The reason why a stream cannot be declared.
 #[derive(Debug, thiserror::Error)]
 enum DeclarationError {
     #[error("a Redis stream must be in the vhost '/'")]
@@ -36,7 +40,7 @@ enum DeclarationError {
     InvalidMarkerTtl,
     #[error("the note must be at most {ARGUMENT_BYTES_MAX} bytes long")]
     NoteTooLong,
-    /// [`SubjectStream::check_patterns`] rejects the subjects.
+    /// The subjects are invalid; `reason` comes from [`SubjectStream::check_patterns`].
     #[error("{reason}")]
     InvalidSubjects { reason: String },
     #[error("'{name}' is a {existing}, not a {declared}")]
@@ -46,7 +50,7 @@ enum DeclarationError {
 }
 
 impl StreamDeclaration {
-    /// `None` for what neither Redis nor NATS has made.
+    /// Returns the declaration of an existing log, or `None` if the log belongs to neither Redis nor NATS.
     pub fn of(image: &Image, queue: &Queue) -> Option<Self> {
         let rules = match queue.kind() {
             LogKind::Topic | LogKind::Queue | LogKind::RabbitStream => return None,
@@ -64,12 +68,13 @@ impl StreamDeclaration {
         }
     }
 
-    /// Redis' strings go by the name of their topic, without a virtual host. Only a restore takes them.
+    /// Returns whether this declares the internal log that stores all Redis strings. That log has the name of its topic
+    /// and no virtual host. Only a restore accepts such a declaration.
     pub fn is_strings(&self) -> bool {
         self.vhost.is_empty() && self.name == STRINGS_TOPIC
     }
 
-    /// The change that makes the stream; `None` if `image` has the stream already.
+    /// Returns the change that creates the stream, or `None` if `image` already contains an equivalent stream.
     pub(super) fn change(&self, image: &Image) -> Result<Option<TopologyChange>, TopologyError> {
         let precondition = |error: DeclarationError| TopologyError::Precondition(error.to_string());
         self.check().map_err(precondition)?;
@@ -87,7 +92,7 @@ impl StreamDeclaration {
         }))
     }
 
-    /// Rejects what no client could have made.
+    /// Rejects a stream that no Redis or NATS client could have created.
     fn check(&self) -> Result<(), DeclarationError> {
         let Some(rules) = &self.rules else {
             let is_reachable = self.vhost == DEFAULT_VHOST;
@@ -114,7 +119,9 @@ impl StreamDeclaration {
         rules.check_patterns().map_err(|reason| DeclarationError::InvalidSubjects { reason })
     }
 
-    /// Notes are not compared: they hold the time at which their stream was made.
+    /// Checks that the existing stream `known` has the declared kind, subjects and limits. The `note`, in which the
+    /// NATS protocol stores the client's configuration, is not compared, because it contains the stream's creation
+    /// time.
     fn check_same(&self, image: &Image, known: &Queue) -> Result<(), DeclarationError> {
         if known.kind() != self.kind() {
             return Err(DeclarationError::KindMismatch {
@@ -124,7 +131,8 @@ impl StreamDeclaration {
             });
         }
         let Some((has, wants)) = image.streams().subject_stream(known).zip(self.rules.as_ref()) else { return Ok(()) };
-        // A client may have allowed TTLs unasked since the export.
+
+        // A client may have implicitly enabled per-message TTLs since the export, which does not count as a difference.
         let allows_ttl = has.limits.allows_ttl || wants.limits.allows_ttl;
         let limits = StreamLimits { version: has.limits.version, allows_ttl, ..wants.limits };
         if has.subjects != wants.subjects || has.limits != limits {

@@ -1,4 +1,6 @@
-//! The cluster's switch for streams, and the words for queues that have the type `stream` without being one.
+//! The cluster setting that enables RabbitMQ streams. While streams are disabled, a declaration with the queue type
+//! `stream` creates an ordinary queue, which is called a *stream in name only*. Its consumers compete for messages
+//! although they expect to receive all of them, so this file also logs warnings about such queues.
 
 use model::controller::Command;
 use model::controller::topology::{Queue, StreamSwitch};
@@ -10,7 +12,7 @@ use utoipa::ToSchema;
 
 use crate::queues::QueueTopology;
 
-/// What an operator is told about a queue of the kind [`QueueKind::StreamInNameOnly`].
+/// The explanation that an operator gets for a queue of the kind [`QueueKind::StreamInNameOnly`].
 pub const STREAM_IN_NAME_ONLY: &str = "a queue of type stream that is declared while streams are off is an ordinary \
      queue, so consumers compete for messages, and x-stream-offset and x-max-age have no effect; to get a stream, \
      run `flotilla cluster streams on` before you declare the queue";
@@ -49,6 +51,7 @@ impl QueueKind {
 }
 
 impl QueueTopology {
+    /// Enables or disables RabbitMQ streams for the whole cluster. Existing queues and streams do not change.
     pub async fn switch_streams(&self, caller: &Caller, wanted: Streams) -> Result<(), NotSet> {
         let command = Command::SwitchStreams(Named(StreamSwitch { enabled: wanted.enabled }));
         let reply = self.cluster.metadata().control(self.cluster.access().authorize(caller, Run, command)?).await?;
@@ -59,14 +62,14 @@ impl QueueTopology {
         Ok(())
     }
 
-    /// Logs once in a while that a client may take this queue for a stream, if it is none.
+    /// Logs a rate-limited warning if the queue was declared with the type `stream` but is an ordinary queue.
     pub fn warn_unless_stream(&self, queue: &Queue) {
         if queue.is_stream_in_name_only() && self.mistaken_streams.count("").is_some() {
             tracing::warn!(vhost = queue.vhost, queue = queue.name, "{STREAM_IN_NAME_ONLY}");
         }
     }
 
-    /// Logs once in a while that a consumer of an ordinary queue says where it starts, and so expects a stream.
+    /// Logs a rate-limited warning if a consumer sets `x-stream-offset` on an ordinary queue, where it has no effect.
     pub fn warn_of_offset(&self, queue: &Queue) {
         if QueueKind::of(queue) == QueueKind::Queue && self.mistaken_streams.count("offset").is_some() {
             tracing::warn!(

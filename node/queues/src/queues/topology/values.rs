@@ -1,4 +1,5 @@
-//! Arguments in JSON, as the admin API reads and shows them.
+//! Converts the arguments of queues, exchanges, bindings and policies between JSON, which the HTTP API uses, and the
+//! AMQP values that the controller stores.
 use std::collections::BTreeMap;
 
 use model::exchange::{ArgValue, Args};
@@ -10,7 +11,7 @@ use wire::amqp::{Array, Table, Value};
 
 use crate::queues::headers::argument;
 
-/// Arguments by name.
+/// A map from argument names to their JSON values.
 pub type Values = BTreeMap<String, Scalar>;
 
 /// The value of an argument. Other AMQP types are shown as strings.
@@ -54,7 +55,7 @@ impl From<Scalar> for ArgValue {
             Scalar::Float(number) => ArgValue::Float(number.to_bits()),
             Scalar::Text(text) => ArgValue::text(&text),
             Scalar::Void => ArgValue::Void,
-            // What nests deeper than AMQP allows is kept as its JSON text.
+            // A list or table that is nested too deeply for AMQP is stored as its JSON text.
             nested => {
                 from_json(&json!(nested)).map_or_else(|_| ArgValue::text(&nested.to_string()), |value| argument(&value))
             }
@@ -78,7 +79,7 @@ impl From<&ArgValue> for Scalar {
     }
 }
 
-/// The array or table whose bytes the value holds.
+/// Decodes an argument that holds an encoded AMQP array or table. Returns `None` for any other argument.
 fn nested(value: &ArgValue) -> Option<Value> {
     match value {
         ArgValue::Other { tag: b'A', bytes } => Array::from_bytes(bytes.clone().into()).ok().map(Value::Array),
@@ -87,10 +88,12 @@ fn nested(value: &ArgValue) -> Option<Value> {
     }
 }
 
+/// Converts JSON arguments to the form that the controller stores.
 pub(super) fn read(values: Values) -> Args {
     values.into_iter().map(|(name, value)| (name, value.into())).collect()
 }
 
+/// Converts stored arguments to JSON.
 pub(super) fn shown<'a>(arguments: impl IntoIterator<Item = (impl Into<String>, &'a ArgValue)>) -> Values {
     arguments.into_iter().map(|(name, value)| (name.into(), value.into())).collect()
 }
