@@ -116,12 +116,12 @@ impl QueueTopology {
                 deletions.push(async move { self.delete_this_queue(&queue).await });
             }
             if let Some(error) = join_all(deletions).await.into_iter().find_map(Result::err) {
-                tracing::info!(%error, "failed to delete the exclusive self of disconnected clients; retrying");
+                tracing::info!(%error, "failed to delete the exclusive queues of disconnected clients; retrying");
                 return;
             }
         }
         if !orphans.is_empty() {
-            tracing::info!(count = orphans.len(), "deleted the exclusive self of disconnected clients");
+            tracing::info!(count = orphans.len(), "deleted the exclusive queues of disconnected clients");
         }
     }
 }
