@@ -54,7 +54,9 @@ mod wake;
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use model::limits::ABORTED_TRANSACTIONS_MAX;
 use node_base::Base;
 
 use crate::access::Access;
@@ -87,6 +89,8 @@ struct Inner {
     access: Access,
     rules: rules::Known,
     unfinished_trims: trim::Unfinished,
+    /// How many aborted transactions a partition may remember.
+    aborted_max: AtomicUsize,
 }
 
 impl Log {
@@ -96,8 +100,15 @@ impl Log {
             access,
             rules: rules::Known::default(),
             unfinished_trims: trim::Unfinished::default(),
+            aborted_max: AtomicUsize::new(ABORTED_TRANSACTIONS_MAX),
         }))
     }
+}
+
+/// Lowers the limit on a partition's aborted transactions, so that a test can reach it.
+#[doc(hidden)]
+pub fn limit_aborted_transactions(log: &Log, aborted_max: usize) {
+    log.0.aborted_max.store(aborted_max, Ordering::Relaxed);
 }
 
 impl Deref for Log {

@@ -29,6 +29,7 @@ use model::controller::{
 use model::level::Level;
 use model::planted::{self, Bug};
 use model::{NodeId, PartitionIndex, limits};
+use node_base::config::log_targets::OPERATIONS as LOG_TARGET;
 use node_base::{Base, Error};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -284,7 +285,7 @@ impl Operations {
                 if image.settings.has(Level::V4)
                     && let Err(error) = self.forget_removed_founders().await
                 {
-                    tracing::debug!(%error, "the default replication factor still counts removed nodes; retrying");
+                    tracing::debug!(target: LOG_TARGET, %error, "the default replication factor still counts removed nodes; retrying");
                 }
                 if Instant::now() >= widen_at && !self.widen_shards(&image).await {
                     widen_at = Instant::now() + WIDEN_RETRY_DELAY;
@@ -304,7 +305,7 @@ impl Operations {
                 if let Err(error) = advanced
                     && self.base.image().open_operations().any(|open| open.id == operation.id)
                 {
-                    tracing::info!(operation = operation.id, %error, "an operation cannot make progress; retrying");
+                    tracing::info!(target: LOG_TARGET, operation = operation.id, %error, "an operation cannot make progress; retrying");
                 }
             }
         }
@@ -324,7 +325,7 @@ impl Operations {
             return false;
         }
         if let Err(error) = self.begin(OperationKind::Rebalance, moves, 0).await {
-            tracing::info!(%error, "cannot add replicas to the coordinator shards yet");
+            tracing::info!(target: LOG_TARGET, %error, "cannot add replicas to the coordinator shards yet");
         }
         true
     }
@@ -355,7 +356,7 @@ impl Operations {
             Standing::Complete(note) => self.conclude(operation, progress, note).await,
             Standing::Failed(note) => {
                 self.record(operation, progress).await?;
-                tracing::warn!(operation = operation.id, note, "an operation has failed");
+                tracing::warn!(target: LOG_TARGET, operation = operation.id, note, "an operation has failed");
                 self.abort(operation.id, OperationState::Failed, note).await
             }
         }

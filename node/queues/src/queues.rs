@@ -27,8 +27,8 @@
 //!
 //! - `publication` validates, routes and sends a published message. `headers` lets exchanges read its headers.
 //! - `replies` implements RabbitMQ's direct reply-to.
-//! - `operate` purges a queue or moves its cursor, and `redrive` moves dead letters back to their queues.
-//! - `engine` connects this module to `node_delivery`, and serves the requests of other nodes.
+//! - `purge_and_seek` purges a queue or moves its cursor, and `redrive` moves dead letters back to their queues.
+//! - `delivery_hooks` connects this module to `node_delivery`, and serves the requests of other nodes.
 //!
 //! # Disk space
 //!
@@ -36,12 +36,12 @@
 //! settles the message. So that one old unsettled message cannot keep the whole log on disk, the log compaction in
 //! `node_cluster` relocates the unsettled messages once that frees half of the log's bytes.
 mod deletion;
-mod engine;
+mod delivery_hooks;
 pub mod headers;
 mod history;
 mod inspection;
-mod operate;
 pub mod publication;
+mod purge_and_seek;
 mod redrive;
 pub mod replies;
 mod restore;
@@ -69,7 +69,7 @@ pub use node_delivery::{
     PeekState, PublishError, PublishOptions, QueueConsumer, QueueCounts, QueueEvent, QueueStats, QueueTraffic, SeekTo,
     Subscription,
 };
-pub use operate::{NotSought, QueueChange};
+pub use purge_and_seek::{NotSought, QueueChange};
 pub use redrive::Redriven;
 pub use restore::{NotRestored, QueueRestore, RestorePlan, RestoreRequest};
 pub use streams::{KeyError, StreamLogs};

@@ -6,6 +6,10 @@
 pub const PROPOSER: &str = "node_delivery::named::leader::turns";
 pub const SUBJECT_INDEX: &str = "node_delivery::named::leader::index";
 
+/// These two modules have children with other released targets, which a filter for the parent must not select.
+pub const METADATA: &str = "node_cluster::metadata::control";
+pub const OPERATIONS: &str = "node_cluster::operations::runner";
+
 /// A prefix of public paths, and the same prefix for `tracing`. The first row that matches counts. A module that logs
 /// keeps its released target wherever its file lies.
 const PREFIXES: &[(&str, &str)] = &[
@@ -16,6 +20,7 @@ const PREFIXES: &[(&str, &str)] = &[
     ("node::amqp", "node_amqp"),
     ("node::archive", "node_archive::archive"),
     ("node::backup", "node_archive::backup"),
+    ("node::base::ask", "node_base::base::call"),
     ("node::base", "node_base::base"),
     ("node::bench", "node_bench"),
     ("node::client", "node_client"),
@@ -23,19 +28,19 @@ const PREFIXES: &[(&str, &str)] = &[
     ("node::cli", "node_cli"),
     ("node::cluster::auto_create", "node_cluster::topics::auto_create"),
     ("node::cluster::bootstrap", "node_cluster::membership::bootstrap"),
+    ("node::cluster::connections", "node_cluster::connections"),
+    ("node::cluster::control", METADATA),
     ("node::cluster::digests", "node_cluster::replicas::digests"),
     ("node::cluster::failover", "node_cluster::leadership::failover"),
     ("node::cluster::features", "node_cluster::metadata::features"),
     ("node::cluster::health_log", "node_cluster::health::log"),
+    ("node::cluster::judge", "node_cluster::verdict"),
     ("node::cluster::keep", "node_cluster::leadership::balancing"),
     ("node::cluster::leaving", "node_cluster::operations::drain"),
+    ("node::cluster::operations", OPERATIONS),
     ("node::cluster::repair", "node_cluster::replicas::repair"),
     ("node::cluster::replicas", "node_cluster::operations::reassignments"),
     ("node::cluster::rules", "node_cluster::security::authorization"),
-    ("node::cluster::connections", "node_cluster::connections"),
-    ("node::cluster::control", "node_cluster::metadata"),
-    ("node::cluster::judge", "node_cluster::verdict"),
-    ("node::cluster::operations", "node_cluster::operations"),
     ("node::config", "node_base::config"),
     ("node::console", "node_console"),
     ("node::cursors::gateway", "node_delivery::queue::gateway"),
@@ -51,6 +56,8 @@ const PREFIXES: &[(&str, &str)] = &[
     ("node::log", "node_cluster::log"),
     ("node::nats", "node_nats"),
     ("node::peer", "node_base::peer"),
+    ("node::queues::engine", "node_queues::queues::delivery_hooks"),
+    ("node::queues::topology::owners", "node_queues::queues::topology::exclusive"),
     ("node::queues", "node_queues::queues"),
     ("node::recovery", "node_services::recovery"),
     ("node::redis", "node_redis"),
@@ -136,7 +143,10 @@ mod tests {
         for name in &released {
             let target = internal(name);
             assert_eq!(public(&target), *name);
-            assert!([PROPOSER, SUBJECT_INDEX].contains(&&*target) || is_module(&target), "{target} is no module");
+            assert!(
+                [METADATA, OPERATIONS, PROPOSER, SUBJECT_INDEX].contains(&&*target) || is_module(&target),
+                "{target} is no module"
+            );
 
             for prefix in name.match_indices("::").map(|(end, _)| &name[..end]).chain([*name]) {
                 let filter = internal_filter(&[prefix]);

@@ -219,7 +219,7 @@ fn outcomes() {
             CursorsMax: CallError::CursorsMax(50_000);
             NotPulled: CallError::NotPulled(PullError::Reconfigured), CallError::NotPulled(PullError::TooLarge);
         });
-        variants!(golden, StreamRejection as Rejection {
+        variants!(golden, StreamRejection as Refusal {
             NoCursor: StreamRejection::NoCursor;
             Exists: StreamRejection::Exists;
             TooManyCursors: StreamRejection::TooManyCursors;

@@ -1,6 +1,7 @@
 //! Append: from a caller's batches to the inbox of the partition's actor, and the outcome back.
 //! Invariants: only markers enter an inbox without the checks of `enqueue`. A job is queued before `append` returns, so
 //! a caller's appends keep their order.
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +9,6 @@ use futures::future::{BoxFuture, ready};
 use model::controller::migrations::Side;
 use model::controller::{Image, Topic};
 use model::cursor::MessageMeta;
-use model::limits::ABORTED_TRANSACTIONS_MAX;
 use model::machine::{AppendError, TransactionRejection};
 use model::record::BatchFacts;
 use model::stream::{IdRejection, UnmetCondition, mirror};
@@ -32,8 +32,6 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(6);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// After a mirror has recorded a rejected write, its leader rejects writers for this long without an entry.
 const MIRROR_REJECTION_INTERVAL_MS: u64 = 5_000;
-/// Lower in this crate's tests, so that they reach it.
-pub(super) const ABORTED_MAX: usize = if cfg!(test) { 40 } else { ABORTED_TRANSACTIONS_MAX };
 
 impl Log {
     /// Appends batches; they are enqueued by this call, in call order, and the future only waits for the commit.
@@ -52,7 +50,7 @@ impl Log {
         let traced = self.traced_batch(partition, request.batches.first());
         let local = self.appendable(partition)?;
         if request.begin.is_some() {
-            check_aborted_count(&local, &request.batches)?;
+            check_aborted_count(&local, &request.batches, self.0.aborted_max.load(Ordering::Relaxed))?;
         }
         let outcome = self.enqueue(&local, request.batches, request.begin.map(Step::Begin).map(note_of), None)?;
 
@@ -192,11 +190,11 @@ fn note_of(step: Step) -> MessageMeta {
 
 /// Rejects a new transaction while the partition remembers too many aborted ones. Replicas differ in that number, so
 /// apply cannot judge it.
-fn check_aborted_count(local: &LocalPartition, batches: &[Bytes]) -> Result<(), AppendError> {
+fn check_aborted_count(local: &LocalPartition, batches: &[Bytes], aborted_max: usize) -> Result<(), AppendError> {
     let first = batches.first().and_then(|batch| BatchFacts::read(batch).ok());
     let is_refused = local.raft().partition(|machine| {
         let is_open = first.is_some_and(|facts| machine.open_transaction(facts.producer_id).is_some());
-        !is_open && machine.aborted_count() >= ABORTED_MAX
+        !is_open && machine.aborted_count() >= aborted_max
     });
     if is_refused == Some(true) { Err(TransactionRejection::TooMany.into()) } else { Ok(()) }
 }

@@ -11,6 +11,7 @@ mod selection;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use model::GroupId;
@@ -24,7 +25,6 @@ use self::pressure::Pressure;
 use self::relief::Relief;
 use self::selection::Task;
 use super::Log;
-use super::append::ABORTED_MAX;
 use super::share_pins::{self, SharePins};
 
 /// A log that was not worth a pass is tried again after growing by this fraction of the bytes that a pass must free.
@@ -105,7 +105,8 @@ impl Log {
         if !may_compact(&local) {
             return None;
         }
-        let crowded = raft.partition(|machine| compaction::crowded(ABORTED_MAX / 2, machine))?;
+        let crowded =
+            raft.partition(|machine| compaction::crowded(self.0.aborted_max.load(Ordering::Relaxed) / 2, machine))?;
         let (task, work) = match (self.compaction_of(&local), crowded) {
             (Some(rules), Some(crowded)) if rules.lag_ms_min == 0 => (Task::Newest(rules), crowded),
             (Some(rules), crowded) => match raft.compactable(&rules, now_ms) {

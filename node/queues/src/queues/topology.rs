@@ -14,14 +14,14 @@
 //!
 //! - `draft` validates many declarations on a copy of the image, for imports, manifests and restores.
 //! - `policies` sets and lists policies, and computes the effective arguments of a queue.
-//! - `owners` deletes the exclusive queues that a failed or restarted node has left behind.
+//! - `exclusive` deletes the exclusive queues that a failed or restarted node has left behind.
 //! - `streams` declares Redis and JetStream streams for imports and restores.
 //! - `switch` holds the cluster setting that enables RabbitMQ streams.
 //! - `report` presents the topology to the HTTP API. `values` converts arguments to and from JSON, and `arguments`
 //!   parses the arguments that an operator types.
 mod arguments;
 mod draft;
-mod owners;
+mod exclusive;
 mod policies;
 mod report;
 mod streams;

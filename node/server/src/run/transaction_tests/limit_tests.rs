@@ -43,6 +43,7 @@ async fn too_many_aborted_transactions_reject_new_ones_until_a_pass_that_needs_n
     let node = serving(SimDisk::new(1)).await;
     let mut client = Client::new(&node, true).await;
     let handles = node.handles().clone();
+    node_cluster::log::limit_aborted_transactions(&handles.log, 40);
 
     // The client's open transaction keeps the pass away.
     client.send(ID, 0, 0).await.unwrap();
