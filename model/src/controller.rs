@@ -336,7 +336,7 @@ impl Command {
 fn apply(image: &mut Image, command: Command, now_ms: i64) -> (bool, Outcome) {
     match command {
         Command::Found { cluster_id, founders } => {
-            let (changed, name) = nodes::found(image, cluster_id, founders);
+            let (changed, name) = nodes::bootstrap_cluster(image, cluster_id, founders);
             (changed, Outcome::Cluster(name))
         }
         Command::RegisterNode(registration) => nodes::register_node(image, registration),
@@ -352,7 +352,7 @@ fn apply(image: &mut Image, command: Command, now_ms: i64) -> (bool, Outcome) {
         }
         Command::UpdateFeatures(update) => any_ok(features::update_features(image, update, false), Outcome::Each),
         Command::Upgrade(update) => any_ok(features::update_features(image, update, true), Outcome::Each),
-        Command::Begin(Named(first)) => (features::begin(image, first), Outcome::Each(vec![Ok(())])),
+        Command::Begin(Named(first)) => (features::set_first_level(image, first), Outcome::Each(vec![Ok(())])),
         Command::Secure(Named(changes)) => any_ok(security::secure(image, changes), Outcome::Each),
         Command::SwitchStreams(Named(switch)) => (streams::switch_streams(image, switch), Outcome::Each(vec![Ok(())])),
         Command::SetArchive(Named(settings)) => (sections::set_archive(image, settings), Outcome::Each(vec![Ok(())])),

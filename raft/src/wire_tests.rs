@@ -99,7 +99,7 @@ fn a_compressed_entry_is_sent_as_stored_and_counts_with_its_uncompressed_size() 
 }
 
 #[test]
-fn lengths_that_lie_are_refused() {
+fn lengths_that_lie_are_rejected() {
     let (head, body) = append(request(), None, false);
     let whole = Bytes::from(body.concat());
     for end in 0..whole.len() {

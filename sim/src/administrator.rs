@@ -12,7 +12,7 @@ use model::controller::security::{ANY, CLUSTER_NAME, Grant, Kind, Operation, Sec
 use model::controller::topology::DEFAULT_VHOST;
 use node_base::config::Secret;
 use node_cluster::access::{Caller, passwords};
-use node_cluster::{NotSecured, SecuritySwitch, SwitchChange};
+use node_cluster::{SecurityError, SecuritySwitch, SwitchChange};
 use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
@@ -59,7 +59,7 @@ impl Change {
     }
 
     /// Returns a version of the image that has the change.
-    async fn make(self, handles: NodeHandles, has_transactions: bool) -> Result<u64, NotSecured> {
+    async fn make(self, handles: NodeHandles, has_transactions: bool) -> Result<u64, SecurityError> {
         let (cluster, owner) = (&handles.cluster, Caller::owner());
         if let Some(new) = self.grants() {
             let password = Some(passwords::keys_of(&new.text()).await?);
@@ -87,7 +87,7 @@ impl Change {
 /// A change in progress, which ends with the process of its node at the latest.
 struct Request {
     change: Change,
-    task: JoinHandle<Result<u64, NotSecured>>,
+    task: JoinHandle<Result<u64, SecurityError>>,
 }
 
 pub struct Administrator {

@@ -48,7 +48,7 @@ pub enum Workload {
     Restores,
     /// In a run with logins, the tenant also uses a Redis stream through AMQP.
     Grants,
-    /// Locks, deduplication and a stream that expires, at the Redis door. Beside `nats`, also messages with a TTL.
+    /// Locks, deduplication and a stream that expires, at the Redis listener. Beside `nats`, also messages with a TTL.
     Locks,
     /// Kafka's transactions, read through Kafka, a queue and a Redis group.
     Transactions,

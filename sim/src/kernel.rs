@@ -212,7 +212,7 @@ async fn connect(node: End, network: Network, address: String, reply: oneshot::S
     let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
     let peer = network.end_of(turmoil::lookup(host));
     network.reachable(node, peer).await;
-    if network.rejects(node, peer) {
+    if network.refuses(node, peer) {
         let _process_gave_up = reply.send(Err(io::ErrorKind::ConnectionRefused.into()));
         return;
     }

@@ -1,11 +1,11 @@
 //! Draws the fault schedule of a seed from a random subset of the scenarios ("swarm testing"). Faults run for a while;
 //! then all are healed and the cluster must work again.
-//! Invariant (`law.rs`): no schedule could lose an acknowledged record without a bug, or the run would prove nothing.
+//! Invariant (`rules.rs`): no schedule could lose an acknowledged record without a bug, or the run would prove nothing.
 
 pub mod focus;
-pub mod law;
 mod operating;
 mod rekeying;
+pub mod rules;
 mod scenarios;
 mod upgrading;
 
@@ -19,7 +19,7 @@ use crate::fault::{Fault, StoreFault};
 use crate::plan::{BEGIN_MS, HEAL_MS, JOINER, keeps_a_link_cut, level_before_upgrade};
 use crate::schedule::{Act, Schedule, Setup};
 
-use law::UNDISTURBED_MS;
+use rules::UNDISTURBED_MS;
 use scenarios::ALL;
 
 /// Partitions that may be moved: the coordinator shards, and those that records are written to.
@@ -217,8 +217,8 @@ pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
         play(&scenarios::SKEWING, BEGIN_MS, HEAL_MS, nodes, &mut rng, &mut acts);
     }
     let schedule = Schedule { setup, ..Schedule::new(acts) };
-    if let Err(broken) = law::check(&schedule) {
-        panic!("the nemesis breaks its own law in seed {seed}: {broken}");
+    if let Err(broken) = rules::check(&schedule) {
+        panic!("the nemesis breaks its own rules in seed {seed}: {broken}");
     }
     schedule
 }
@@ -253,7 +253,7 @@ fn damage(nodes: u32, rng: &mut SmallRng, acts: &mut Vec<Act>) {
     let Some(scenario) = scenarios::DAMAGE.choose(rng) else { return };
     play(scenario, from, strike, nodes, rng, acts);
     let blows: Vec<Act> = acts.iter().filter(|act| act.fault.damages().is_some()).cloned().collect();
-    acts.retain(|act| act.over_ms() < from || !blows.iter().any(|blow| law::forgets(blow, act)));
+    acts.retain(|act| act.over_ms() < from || !blows.iter().any(|blow| rules::forgets(blow, act)));
 }
 
 #[cfg(test)]
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_seeds_keep_the_law_and_choose_everything() {
+    fn many_seeds_keep_the_rules_and_choose_everything() {
         let mut played = BTreeSet::new();
         for seed in 0..2_000 {
             let schedule = schedule(seed, 3, crate::draw::of(seed));

@@ -123,7 +123,7 @@ impl Network {
     }
 
     /// Whether new connections from one end to the other are refused.
-    pub fn rejects(&self, from: End, to: End) -> bool {
+    pub fn refuses(&self, from: End, to: End) -> bool {
         self.state.lock().has_filter(from, to, Filter::RefuseConnections)
     }
 
@@ -331,6 +331,6 @@ mod tests {
 
         network.set_filter(1, 2, Some(Filter::RefuseConnections));
         assert!(opened.reset().now_or_never().is_some() && passes(&accepted, 1_401));
-        assert!(network.rejects(1, 2) && !network.rejects(2, 1));
+        assert!(network.refuses(1, 2) && !network.refuses(2, 1));
     }
 }

@@ -1,13 +1,13 @@
 //! The requests of simulated operators, which go to any running node and whose responses are ignored. After healing,
 //! operators retry until no operation is paused, the upgrade is finalized and every node is in service.
-//! A client that needs an operator, and the response, uses [`RoomCalls`]: nodes have no admin port here.
+//! A client that needs an operator, and the response, uses [`ServiceCalls`]: nodes have no admin port here.
 
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::time::Duration;
 
 use node_cluster::access::Caller;
-use node_cluster::{ClusterAdmin, FeatureChange, NotBegun};
+use node_cluster::{ClusterAdmin, FeatureChange, OperationError};
 use node_services::handles::NodeHandles;
 
 use crate::checker::operations_finish::operations_deadline;
@@ -23,13 +23,13 @@ use tokio::time::timeout;
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Work that the world spawns in the process of any running node.
-pub type RoomCall = Box<dyn FnOnce(NodeHandles) -> BoxFuture<'static, ()>>;
+pub type ServiceCall = Box<dyn FnOnce(NodeHandles) -> BoxFuture<'static, ()>>;
 
 /// Lets the clients call the services of a node.
 #[derive(Clone)]
-pub struct RoomCalls(pub mpsc::Sender<RoomCall>);
+pub struct ServiceCalls(pub mpsc::Sender<ServiceCall>);
 
-impl RoomCalls {
+impl ServiceCalls {
     /// Returns the result of `work`; false if no node runs, or the node ends or is late.
     pub async fn succeeds(&self, work: impl FnOnce(NodeHandles) -> BoxFuture<'static, bool> + 'static) -> bool {
         self.ask(CALL_TIMEOUT, work).await == Some(true)
@@ -42,7 +42,7 @@ impl RoomCalls {
         work: impl FnOnce(NodeHandles) -> BoxFuture<'static, T> + 'static,
     ) -> Option<T> {
         let (reply, response) = oneshot::channel::<T>();
-        let call: RoomCall = Box::new(move |handles: NodeHandles| {
+        let call: ServiceCall = Box::new(move |handles: NodeHandles| {
             let working = work(handles);
             async move {
                 let _or_too_late = reply.send(working.await);
@@ -96,17 +96,17 @@ pub fn work(
 }
 
 /// Rejected while a node may not know the newest level.
-async fn finalize(handles: NodeHandles) -> Result<(), NotBegun> {
+async fn finalize(handles: NodeHandles) -> Result<(), OperationError> {
     let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), STORAGE_VERSION.max)]);
     let _raised_or_not =
         handles.cluster.metadata().change_features(&Caller::owner(), FeatureChange { set, dry_run: false }).await;
     Ok(())
 }
 
-async fn steer_all(cluster: ClusterAdmin, to: OperationState) -> Result<(), NotBegun> {
+async fn steer_all(cluster: ClusterAdmin, to: OperationState) -> Result<(), OperationError> {
     let open: Vec<u64> = cluster.image().open_operations().map(|operation| operation.id).collect();
     for id in open {
-        if let Err(NotBegun::Controller(error)) = cluster.steer(id, to).await {
+        if let Err(OperationError::Controller(error)) = cluster.steer(id, to).await {
             return Err(error.into());
         }
     }

@@ -42,7 +42,7 @@ use tokio::time::sleep;
 
 use crate::draw::{Workload, Workloads};
 use crate::history::History;
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{AUDIT, JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, heal_time, workload_end};
 
 /// Pause between two requests of one client, and before a retry.
@@ -97,7 +97,7 @@ pub async fn run(
     seed: u64,
     nodes: u32,
     workloads: Workloads,
-    calls: RoomCalls,
+    calls: ServiceCalls,
     history: SharedHistory,
 ) -> turmoil::Result {
     let has = |workload: Workload| workloads.contains(&workload);
@@ -187,7 +187,7 @@ fn spawn_log(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mu
     tasks.spawn_local(trim::run(nodes, 0, TOPICS[1], history.clone(), fresh(), admins_end()));
 
     for node in 1..=nodes {
-        for question in [monitor::Question::Ends, monitor::Question::Epochs] {
+        for question in [monitor::Query::Ends, monitor::Query::Epochs] {
             tasks.spawn_local(monitor::run(question, node, nodes, history.clone(), fresh(), workload_end()));
         }
     }

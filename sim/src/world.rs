@@ -34,7 +34,7 @@ use crate::history::logins::Credential;
 use crate::lookout::Lookout;
 use crate::net::{CLIENTS, Network};
 use crate::objects::SimObjects;
-use crate::operator::{RoomCall, RoomCalls};
+use crate::operator::{ServiceCall, ServiceCalls};
 use crate::plan::{
     HEAL_MS, MACHINES, NODES, OWN_RACKS, RACKS, SECRETS, has_secret, heal_time, level_before_upgrade, set_heal_time,
 };
@@ -95,7 +95,7 @@ pub fn run(seed: u64, schedule: &Schedule, fail_fast: bool, history: History) ->
     let mut world = World::new(seed, schedule, history.clone());
     let (caller, calls) = mpsc::channel(1);
     let workloads = schedule.setup.workloads.clone();
-    world.sim.client("clients", workload::run(seed, NODES, workloads, RoomCalls(caller), history.clone()));
+    world.sim.client("clients", workload::run(seed, NODES, workloads, ServiceCalls(caller), history.clone()));
     let has_transactions = schedule.has(Workload::Transactions) || schedule.has(Workload::Shares);
     let administrator = || Administrator::new(seed, has_transactions);
     world.go(schedule, fail_fast, calls, schedule.has(Workload::Logins).then(administrator));
@@ -169,7 +169,7 @@ impl World {
         &mut self,
         schedule: &Schedule,
         fail_fast: bool,
-        mut calls: mpsc::Receiver<RoomCall>,
+        mut calls: mpsc::Receiver<ServiceCall>,
         mut administrator: Option<Administrator>,
     ) {
         let mut faults = schedule.steps().into_iter().peekable();

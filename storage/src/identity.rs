@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_directory_is_refused_in_clear_words() {
+    fn a_foreign_directory_is_rejected_in_clear_words() {
         let disk = SimDisk::new(1);
         let engine = disk.open();
         claim(engine.as_ref(), &owner(1, Some("blue")), StoreId(7)).unwrap();
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condemned_directory_is_refused_until_its_mark_is_lifted() {
+    fn a_condemned_directory_is_rejected_until_its_mark_is_lifted() {
         let disk = SimDisk::new(1);
         let engine = disk.open();
         claim(engine.as_ref(), &owner(1, None), StoreId(7)).unwrap();
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_whatever_follows_it() {
+    fn a_newer_format_is_rejected_whatever_follows_it() {
         let disk = SimDisk::new(1);
         let engine = disk.open();
         let parts = vec![Bytes::copy_from_slice(&(FORMAT + 1).to_be_bytes()), Bytes::from_static(b"unknown")];

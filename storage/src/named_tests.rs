@@ -65,7 +65,7 @@ fn a_type_that_gains_a_field_keeps_its_golden_bytes() {
 }
 
 #[test]
-fn an_unknown_field_is_refused_by_name_unless_it_is_in_a_report() {
+fn an_unknown_field_is_rejected_by_name_unless_it_is_in_a_report() {
     let newer = sample(Newer { bytes: 1, rate: 2 });
 
     let refused = read::<Named<Change<Older>>>(&Named(&newer)).unwrap_err().to_string();
@@ -75,7 +75,7 @@ fn an_unknown_field_is_refused_by_name_unless_it_is_in_a_report() {
 }
 
 #[test]
-fn text_that_is_not_exactly_one_known_value_is_refused() {
+fn text_that_is_not_exactly_one_known_value_is_rejected() {
     for json in ["", "\"Clear\" 1", "\"Rename\"", "{\"Set\":{}}"] {
         assert!(read::<Named<Change<Older>>>(&json).is_err(), "{json}");
         assert!(read::<Report<Change<Older>>>(&json).is_err(), "{json}");
@@ -115,7 +115,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_bytes_never_panic_and_cut_bytes_are_refused(change in changes(), hits in vec(any::<(usize, u8)>(), 1..4)) {
+    fn damaged_bytes_never_panic_and_cut_bytes_are_rejected(change in changes(), hits in vec(any::<(usize, u8)>(), 1..4)) {
         let mut bytes = codec::encode(&Named(change)).to_vec();
         let length = bytes.len();
         prop_assert!(codec::decode::<Named<Change<Newer>>>(&bytes[..hits[0].0 % length], length).is_err());

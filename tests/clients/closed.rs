@@ -148,7 +148,7 @@ fn fails(command: &mut Command, words: &str) {
     assert!(!output.status.success() && said.contains(words), "{command:?} must fail with {words:?}: {said}");
 }
 
-fn logs_in_and_is_refused(client: &Client, node: &Closed, other: &Closed) {
+fn logs_in_and_is_rejected(client: &Client, node: &Closed, other: &Closed) {
     let run = |login| {
         let mut command = node.client(client.name, login);
         command.env("FLOTILLA_TLS", client.tls);
@@ -205,7 +205,7 @@ fn kafka_acls_adds_lists_and_removes(node: &Closed) {
 
 #[test]
 #[ignore = "test-all: needs go, java and node"]
-fn every_client_logs_in_over_tls_and_is_refused_in_its_own_words() {
+fn every_client_logs_in_over_tls_and_is_rejected_in_its_own_words() {
     let _turn = crate::turn();
     let node = &Closed::start(&[]);
     node.import_moved_user();
@@ -220,7 +220,7 @@ fn every_client_logs_in_over_tls_and_is_refused_in_its_own_words() {
     std::thread::scope(|scope| {
         for lane in 0..3 {
             let clients = OF_KAFKA.iter().chain(&OF_AMQP).skip(lane).step_by(3);
-            scope.spawn(move || clients.for_each(|client| logs_in_and_is_refused(client, node, other)));
+            scope.spawn(move || clients.for_each(|client| logs_in_and_is_rejected(client, node, other)));
         }
         succeeds(other.client("confluent", SCRAM_512).arg("again"), "");
         succeeds(other.client("java", PLAIN).arg("again"), "");
@@ -230,7 +230,7 @@ fn every_client_logs_in_over_tls_and_is_refused_in_its_own_words() {
 
 #[test]
 #[ignore = "test-all: needs java"]
-fn clients_are_served_or_refused_as_the_acls_say() {
+fn clients_are_served_or_rejected_as_the_acls_say() {
     let _turn = crate::turn();
     let node = &Closed::start(&[]);
     let often = ["group.consumer.min.heartbeat.interval.ms=200", "group.consumer.heartbeat.interval.ms=200"];

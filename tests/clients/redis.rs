@@ -63,7 +63,7 @@ fn reads_and_groups_cross_the_gaps_that_xdel_and_compaction_leave() {
 
 #[test]
 #[ignore = "test-long: slow"]
-fn the_bounds_of_groups_are_refused_in_words_and_a_full_group_drains() {
+fn the_bounds_of_groups_are_rejected_in_words_and_a_full_group_drains() {
     let options = Options { nodes: 1, redis: true, settings: &["limits.cursors_max=1030"], ..Options::default() };
     all_pass_on(options, &["--streams", "redis-bounds"]);
 }

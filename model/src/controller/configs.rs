@@ -202,20 +202,25 @@ pub(super) fn incremental_alter_configs(
     alter: IncrementalAlterConfigs,
     now_ms: i64,
 ) -> Vec<Result<(), Error>> {
-    alter.changes.iter().map(|change| step_configs(image, change, now_ms)).collect()
+    alter.changes.iter().map(|change| alter_incrementally(image, change, now_ms)).collect()
 }
 
 /// Applies the operations to a copy of the resource's configs, so that an invalid operation changes nothing.
-fn step_configs(image: &mut Image, change: &IncrementalChange, now_ms: i64) -> Result<(), Error> {
+fn alter_incrementally(image: &mut Image, change: &IncrementalChange, now_ms: i64) -> Result<(), Error> {
     let mut configs = image.configs().configs_of(&change.resource)?.clone();
     for op in &change.ops {
-        step(image, &change.resource, op, &mut configs)?;
+        apply_config_op(image, &change.resource, op, &mut configs)?;
     }
     replace_configs(image, &change.resource, configs, now_ms)
 }
 
 /// Applies one set, delete, append or subtract operation to `configs`.
-fn step(image: &Image, resource: &ConfigResource, op: &ConfigOp, configs: &mut Configs) -> Result<(), Error> {
+fn apply_config_op(
+    image: &Image,
+    resource: &ConfigResource,
+    op: &ConfigOp,
+    configs: &mut Configs,
+) -> Result<(), Error> {
     let key = rules::config_key(image, resource, &op.key)?;
     if op.kind == OpKind::Delete {
         configs.remove(&op.key);

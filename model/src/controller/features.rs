@@ -132,7 +132,7 @@ impl Image {
 
 /// Sets the first storage level of a new cluster, and records that the cluster started at this level. Returns false and
 /// changes nothing if the cluster already has level 4 or higher, or if `level` is below 4.
-pub(super) fn begin(image: &mut Image, FirstLevel { level, security, streams }: FirstLevel) -> bool {
+pub(super) fn set_first_level(image: &mut Image, FirstLevel { level, security, streams }: FirstLevel) -> bool {
     if image.settings.has(Level::V4) || level < Level::V4.number() {
         return false;
     }

@@ -77,7 +77,7 @@ impl Image {
 
     /// The configured replication factor of the coordinator shards, which may exceed the number of nodes.
     pub fn shard_replication(&self) -> usize {
-        topics::replication_wanted(self, REPLICATION)
+        topics::configured_replication(self, REPLICATION)
     }
 }
 
@@ -92,9 +92,9 @@ pub(super) fn default_partitions_of(image: &Image, name: &str) -> i32 {
 /// The replication factor that the topic `name` gets if its creator specifies none.
 pub(super) fn default_replication_of(image: &Image, name: &str) -> usize {
     match has_shard_replication(name) {
-        true => match topics::replication_by(image, REPLICATION) {
+        true => match topics::capped_replication(image, REPLICATION) {
             // Round down to an odd count: with two replicas, losing either node would stop all groups.
-            fewer if fewer < topics::replication_wanted(image, REPLICATION) => (fewer - 1) | 1,
+            fewer if fewer < topics::configured_replication(image, REPLICATION) => (fewer - 1) | 1,
             all => all,
         },
         false => image.default_replication(),
@@ -102,7 +102,7 @@ pub(super) fn default_replication_of(image: &Image, name: &str) -> usize {
 }
 
 /// Rejects an internal topic, which clients may neither delete nor extend with partitions.
-pub(super) fn reject_change(topic: &Topic) -> Result<(), Error> {
+pub(super) fn reject_if_internal(topic: &Topic) -> Result<(), Error> {
     match topic.is_internal() {
         true => Err(Error::new(Code::InvalidTopic, format!("Topic '{}' is internal.", topic.name))),
         false => Ok(()),

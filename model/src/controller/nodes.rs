@@ -60,7 +60,7 @@ impl Registration {
 }
 
 /// Bootstraps the cluster, unless it already has an id. Returns whether this call set the id, and the cluster's id.
-pub(super) fn found(image: &mut Image, cluster_id: String, founders: u32) -> (bool, String) {
+pub(super) fn bootstrap_cluster(image: &mut Image, cluster_id: String, founders: u32) -> (bool, String) {
     let first = image.cluster_id.is_empty() && !cluster_id.is_empty() && cluster_id.len() <= limits::NAME_BYTES_MAX;
     if first {
         image.cluster_id = cluster_id;
@@ -87,11 +87,11 @@ pub(super) fn update_node(image: &mut Image, registration: Registration) -> (boo
 /// Registers the empty data directory of a node that lost its old one, and replaces each of its replicas with a new
 /// one.
 pub(super) fn replace_store(image: &mut Image, registration: Registration, terms: &Terms) -> (bool, Outcome) {
-    let result = try_replace(image, registration, terms);
+    let result = try_replace_store(image, registration, terms);
     (result.is_ok(), Outcome::Node(result))
 }
 
-fn try_replace(image: &mut Image, registration: Registration, terms: &Terms) -> Result<u64, Error> {
+fn try_replace_store(image: &mut Image, registration: Registration, terms: &Terms) -> Result<u64, Error> {
     registration.validate()?;
     let (id, store) = (registration.id, registration.store);
     let reject = |message: String| Err(Error::new(Code::DuplicateRegistration, message));

@@ -6,10 +6,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::check;
-use crate::controller::internal::reject_change;
+use crate::controller::internal::reject_if_internal;
 use crate::controller::placement::{Loads, Terms};
 use crate::controller::topics::{check_partition_count, unknown_topic};
-use crate::controller::topology::reject_growth;
+use crate::controller::topology::reject_if_queue;
 use crate::controller::{Code, Error, Image, Topic, topics};
 use crate::ids::NodeId;
 
@@ -36,8 +36,8 @@ pub(super) fn create_partitions(image: &mut Image, create: CreatePartitions, ter
 
 fn grow_topic(image: &mut Image, more: &MorePartitions, loads: &mut Loads) -> Result<(), Error> {
     let topic = image.topic(&more.topic).ok_or_else(|| unknown_topic(&more.topic))?.clone();
-    reject_change(&topic)?;
-    reject_growth(image, &topic)?;
+    reject_if_internal(&topic)?;
+    reject_if_queue(image, &topic)?;
     let known = topic.partitions.len();
     let added = check_growth(known as i32, more.count)?;
     let replication = topic.partitions.first().map_or(1, |partition| partition.wanted().count());

@@ -241,12 +241,12 @@ fn alter_partition(
             }
         }
     }
-    replace(image, &topic, change.index, partition);
+    put_partition(image, &topic, change.index, partition);
     Ok(())
 }
 
 /// Stores the new placement of one partition in the image.
-pub(super) fn replace(image: &mut Image, topic: &Topic, index: PartitionIndex, partition: Partition) {
+pub(super) fn put_partition(image: &mut Image, topic: &Topic, index: PartitionIndex, partition: Partition) {
     let holders: BTreeSet<&ReplicaId> = partition.replicas.iter().collect();
     check!(holders.len() == partition.replicas.len(), PlacementDistinct, "{partition:?}");
     let mut changed = Topic::clone(topic);
@@ -268,6 +268,6 @@ pub(super) fn report_replicas(image: &mut Image, report: &ReportReplicas) -> boo
     let (adding, removing) = (BTreeSet::new(), BTreeSet::new());
     let (is_changing, is_settled) = (false, true);
     let finished = Partition { replicas, adding, removing, is_changing, is_settled, ..partition.clone() };
-    replace(image, &topic, index, finished);
+    put_partition(image, &topic, index, finished);
     true
 }

@@ -90,11 +90,11 @@ impl Image {
 }
 
 pub(super) fn remove_node(image: &mut Image, node: NodeId, terms: &Terms) -> (bool, Outcome) {
-    let result = try_remove(image, node, terms);
+    let result = try_remove_node(image, node, terms);
     (result.is_ok(), Outcome::Node(result))
 }
 
-fn try_remove(image: &mut Image, node: NodeId, terms: &Terms) -> Result<u64, Error> {
+fn try_remove_node(image: &mut Image, node: NodeId, terms: &Terms) -> Result<u64, Error> {
     let Some(known) = image.nodes.get(&node).cloned() else {
         return Err(Error::new(Code::NodeNotRegistered, format!("node {node} is not registered")));
     };

@@ -67,7 +67,7 @@ fn names_follow_kafkas_rules() {
 }
 
 #[test]
-fn names_that_collide_in_dot_and_underscore_are_refused_also_within_one_command() {
+fn names_that_collide_in_dot_and_underscore_are_rejected_also_within_one_command() {
     let mut machine = cluster(1);
     let reply = apply(&mut machine, create(vec![topic("a.b", 1), topic("a_b", 2), topic("a-b", 3), topic("ab", 4)]));
     assert_eq!(created(&reply), [None, Some(Code::InvalidTopic), None, None]);

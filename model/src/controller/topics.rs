@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::controller::configs::rules;
 use crate::controller::image::Configs;
-use crate::controller::internal::reject_change;
+use crate::controller::internal::reject_if_internal;
 use crate::controller::placement::{Loads, Terms};
 use crate::controller::{Code, ConfigResource, Error, Image, Partition, Topic, internal};
 use crate::ids::{GroupId, NodeId, TopicId};
@@ -107,7 +107,7 @@ impl Image {
     /// The configured replication factor, capped at the number of nodes. The cluster's initial nodes count even before
     /// they register, so that a topic created during startup does not stay under-replicated.
     pub fn default_replication(&self) -> usize {
-        replication_by(self, "default.replication.factor")
+        capped_replication(self, "default.replication.factor")
     }
 }
 
@@ -228,13 +228,13 @@ pub(super) fn assign_groups(
 }
 
 /// The replication factor in the broker config `key`, capped as in [`Image::default_replication`].
-pub(super) fn replication_by(image: &Image, key: &str) -> usize {
+pub(super) fn capped_replication(image: &Image, key: &str) -> usize {
     let nodes = image.nodes.len().max(image.founders as usize);
-    replication_wanted(image, key).min(nodes).max(1)
+    configured_replication(image, key).min(nodes).max(1)
 }
 
 /// The replication factor in the broker config `key`, which may exceed the number of nodes.
-pub(super) fn replication_wanted(image: &Image, key: &str) -> usize {
+pub(super) fn configured_replication(image: &Image, key: &str) -> usize {
     image.configs().broker_value(key, None).parse().unwrap_or(limits::DEFAULT_REPLICATION)
 }
 
@@ -254,7 +254,7 @@ fn delete_topic(image: &mut Image, named: &TopicRef) -> Result<DeletedTopic, Err
             .ok_or_else(|| Error::new(Code::UnknownTopicId, format!("This server does not host topic id {id}."))),
     };
     let topic = found?.clone();
-    reject_change(&topic)?;
+    reject_if_internal(&topic)?;
     image.remove_topic(&topic);
     check!(image.topic_by_id(topic.id).is_none(), TopicIndexesAgree, "{} is still there", topic.name);
     Ok(DeletedTopic { name: topic.name.clone(), id: topic.id })

@@ -56,7 +56,7 @@ pub use kinds::{BUCKET_PREFIX, LogKind};
 pub use name::{is_topic_name, topic_name};
 pub use operations::{KindRejection, LogOperation};
 pub use policies::{AppliesTo, Policy};
-pub(super) use queues::reject_growth;
+pub(super) use queues::reject_if_queue;
 pub use retry::TypedRetry;
 pub use route::{NoExchange, Route};
 pub use stream_arguments::{RetentionArguments, age_ms};
@@ -395,7 +395,7 @@ pub(super) fn change_topology(image: &mut Image, command: TopologyCommand, terms
         }
         TopologyChange::Bind(binding) => exchanges::bind(image, &vhost, &binding),
         TopologyChange::Unbind(binding) => exchanges::unbind(image, &vhost, &binding),
-        TopologyChange::DropOwned { node, but } => queues::drop_owned(image, &vhost, node, but),
+        TopologyChange::DropOwned { node, but } => queues::delete_exclusive_queues(image, &vhost, node, but),
         TopologyChange::AddVhost => vhosts::add_vhost(image, &vhost),
         TopologyChange::AddVhostAs(metadata) => vhosts::add_vhost_as(image, &vhost, metadata),
         TopologyChange::DropVhost => vhosts::drop_vhost(image, &vhost),

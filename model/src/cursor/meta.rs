@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_that_are_none_are_refused() {
+    fn notes_that_are_none_are_rejected() {
         let with = |bytes: &[u8]| {
             let body = vec![Bytes::from_static(b"batch"), Bytes::copy_from_slice(bytes)];
             notes_of(&Payload::encode_version(Tag::Append, WITH_META, Flags::AMQP, 0, body))
@@ -375,7 +375,7 @@ mod tests {
         #![proptest_config(crate::testing::config())]
 
         #[test]
-        fn noise_is_refused_or_comes_back_the_same(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+        fn noise_is_rejected_or_comes_back_the_same(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
             if let Some(metas) = read_all(&bytes, 1 << 16) {
                 let mut again = BytesMut::new();
                 metas.iter().for_each(|meta| meta.write(&mut again));

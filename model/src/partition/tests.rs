@@ -346,7 +346,7 @@ fn a_checkpoint_and_the_entries_after_it_are_the_whole_state() {
 }
 
 #[test]
-fn a_checkpoint_that_is_not_whole_is_refused() {
+fn a_checkpoint_that_is_not_whole_is_rejected() {
     let mut log = Log { term: 2, ..Log::default() };
     log.append(&[plain(3)]);
     let checkpoint = log.checkpoint();

@@ -63,7 +63,7 @@ pub struct Mode {
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub struct Question {
+pub struct AccessCheck {
     /// The name of the user.
     user: String,
     /// The operation to check: any ACL operation, or `configure`.
@@ -151,11 +151,11 @@ pub async fn missing(State(handles): State<NodeHandles>) -> GatheredJson<Missing
 }
 
 /// Checks whether a user may perform an operation when authorization is enabled, and explains the decision
-#[utoipa::path(get, path = "/v1/acls/check", tag = "security", operation_id = "check_right", params(Question),
+#[utoipa::path(get, path = "/v1/acls/check", tag = "security", operation_id = "check_right", params(AccessCheck),
     responses((status = 200, description = "The decision", body = Decision),
         (status = "default", description = "The caller is not an administrator", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn check(State(handles): State<NodeHandles>, InQuery(asked): InQuery<Question>) -> Json<Decision> {
+pub async fn check(State(handles): State<NodeHandles>, InQuery(asked): InQuery<AccessCheck>) -> Json<Decision> {
     let resource = Resource::named(
         asked.kind,
         asked.name.as_deref().unwrap_or_default(),

@@ -28,7 +28,7 @@ impl From<ArchiverError> for Problem {
         let detail = error.to_string();
         match error {
             ArchiverError::Access(rejection) => rejection.into(),
-            ArchiverError::NotSet(why) => why.into(),
+            ArchiverError::MetadataChangeError(why) => why.into(),
             ArchiverError::OutOfRange { .. } => Self::unprocessable(detail),
             ArchiverError::Node { .. } => Self::unavailable(detail),
             ArchiverError::Off | ArchiverError::NoPlace | ArchiverError::NodesDiffer(_) | ArchiverError::Level(_) => {

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_was_made_to_point_here_is_refused() {
+    fn a_name_that_was_made_to_point_here_is_rejected() {
         let strangers = ["evil.example:9640", "localhost.evil.example", "127.0.0.1.evil.example", "10.77.0.1", "a b"];
         for host in strangers {
             assert!(!passes(&LOOPBACK, &Method::GET, &[("host", host)]), "{host}");

@@ -120,7 +120,7 @@ pub async fn list(State(handles): State<NodeHandles>) -> Json<Vec<OperationView>
 #[utoipa::path(get, path = "/v1/reassignments", tag = "operations", responses((status = 200, description = "The moves, sorted by topic and partition", body = Vec<MoveView>)))]
 pub async fn reassignments(State(handles): State<NodeHandles>) -> Json<Vec<MoveView>> {
     let image = handles.image();
-    let moves = handles.cluster.planner().reassignments().await;
+    let moves = handles.cluster.planner().external_moves().await;
     let views = moves.iter().map(async |one| {
         MoveView::new(one, MoveState::Copying, handles.cluster.operations().copied_percent(&image, one).await)
     });

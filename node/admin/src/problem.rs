@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use model::balance::Risk;
 use model::controller::{self, Code, TopologyError};
 use node_base::PeerCallError;
-use node_cluster::{NotBegun, NotSecured, NotSet, TransferError, access};
+use node_cluster::{MetadataChangeError, OperationError, SecurityError, TransferError, access};
 use node_groups::NotRebalanced;
 use node_queues::TopologyFailure;
 use node_services::manifest::ApplyError;
@@ -116,17 +116,17 @@ impl From<NotRebalanced> for Problem {
     }
 }
 
-impl From<NotBegun> for Problem {
-    fn from(why: NotBegun) -> Self {
+impl From<OperationError> for Problem {
+    fn from(why: OperationError) -> Self {
         let detail = why.to_string();
         let causes = match why {
-            NotBegun::Controller(error) => return error.into(),
-            NotBegun::Quorum(risks) => risks.iter().map(cause).collect(),
-            NotBegun::NoPlace(stays) => {
+            OperationError::Controller(error) => return error.into(),
+            OperationError::Quorum(risks) => risks.iter().map(cause).collect(),
+            OperationError::NoPlace(stays) => {
                 stays.iter().map(|stay| format!("{}-{}: {}", stay.topic, stay.index, stay.why)).collect()
             }
-            NotBegun::InUse(_, against) => against,
-            NotBegun::Refused(_) | NotBegun::Stranded(_) | NotBegun::NoSpace(_) => Vec::new(),
+            OperationError::InUse(_, against) => against,
+            OperationError::Refused(_) | OperationError::Stranded(_) | OperationError::NoSpace(_) => Vec::new(),
         };
         Self { causes, ..Self::conflict(detail) }
     }
@@ -158,12 +158,12 @@ impl From<PeerCallError> for Problem {
     }
 }
 
-impl From<NotSet> for Problem {
-    fn from(why: NotSet) -> Self {
+impl From<MetadataChangeError> for Problem {
+    fn from(why: MetadataChangeError) -> Self {
         match why {
-            NotSet::Controller(error) => error.into(),
-            NotSet::Refused(refused) => refused.into(),
-            NotSet::Forbidden(forbidden) => forbidden.into(),
+            MetadataChangeError::Controller(error) => error.into(),
+            MetadataChangeError::Refused(refused) => refused.into(),
+            MetadataChangeError::Forbidden(forbidden) => forbidden.into(),
         }
     }
 }
@@ -192,16 +192,16 @@ impl From<access::Forbidden> for Problem {
     }
 }
 
-impl From<NotSecured> for Problem {
-    fn from(why: NotSecured) -> Self {
+impl From<SecurityError> for Problem {
+    fn from(why: SecurityError) -> Self {
         let detail = why.to_string();
         match why {
-            NotSecured::Access(rejection) => rejection.into(),
-            NotSecured::Refused(refused) => refused.into(),
-            NotSecured::WouldRefuse(causes) | NotSecured::WouldForbid(causes) => {
+            SecurityError::Access(rejection) => rejection.into(),
+            SecurityError::Refused(refused) => refused.into(),
+            SecurityError::WouldRefuse(causes) | SecurityError::WouldForbid(causes) => {
                 Self { causes, ..Self::conflict(detail) }
             }
-            NotSecured::Controller(_) | NotSecured::Tls(_) => Self::unavailable(detail),
+            SecurityError::Controller(_) | SecurityError::Tls(_) => Self::unavailable(detail),
         }
     }
 }

@@ -118,7 +118,7 @@ async fn delete_orphan(handles: &AmqpHandles, queue: &Arc<Queue>) -> bool {
     // A deletion identifies a queue by its name and topic. If the topic outlives the queue, the client may have
     // declared a queue with the same identity through another node.
     if !queue.made_topic {
-        if !handles.check_image_anew().await {
+        if !handles.check_image_now().await {
             return false;
         }
         if handles.image().queue_of_topic(queue.topic).is_none_or(|now| now.spec.exclusive != queue.spec.exclusive) {
@@ -126,7 +126,7 @@ async fn delete_orphan(handles: &AmqpHandles, queue: &Arc<Queue>) -> bool {
         }
     }
 
-    let deleted = handles.queues.deletion().delete_owned(queue).await;
+    let deleted = handles.queues.deletion().delete_exclusive(queue).await;
     if let Err(error) = &deleted {
         tracing::debug!(queue = queue.name, %error, "cannot delete an orphaned exclusive queue; retrying");
     }

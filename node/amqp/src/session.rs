@@ -120,7 +120,7 @@ impl Session {
     pub async fn end(&self) {
         let queues: Vec<_> = self.exclusive.lock().values().cloned().collect();
         for queue in queues {
-            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.handles().queues.deletion().delete_owned(&queue)).await {
+            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.handles().queues.deletion().delete_exclusive(&queue)).await {
                 self.exclusive.lock().remove(&queue.topic);
             }
         }

@@ -170,7 +170,7 @@ impl Peers {
     }
 
     /// The nodes that refused a TCP connection, each with the time at which it last did so.
-    pub fn rejections(&self) -> Vec<(NodeId, Instant)> {
+    pub fn refused_connections(&self) -> Vec<(NodeId, Instant)> {
         let links = self.links.lock();
         links.iter().filter_map(|(node, pair)| Some((*node, pair.control.refused_at()?))).collect()
     }

@@ -476,7 +476,7 @@ pub struct SystemClock {
 
 impl SystemClock {
     /// Starts the monotonic count at zero.
-    #[allow(clippy::disallowed_methods, reason = "this is the seam")]
+    #[allow(clippy::disallowed_methods, reason = "this implements the platform trait")]
     pub fn new() -> Self {
         Self { started: std::time::Instant::now() }
     }
@@ -489,7 +489,7 @@ impl Default for SystemClock {
 }
 
 impl Clock for SystemClock {
-    #[allow(clippy::disallowed_methods, reason = "this is the seam")]
+    #[allow(clippy::disallowed_methods, reason = "this implements the platform trait")]
     fn wall_ms(&self) -> i64 {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

@@ -53,7 +53,7 @@ pub enum Verb {
     #[command(after_help = "Examples:
   flotilla acl check billing read --topic orders
   flotilla acl check billing read --queue invoices --vhost shop")]
-    Check(Question),
+    Check(AccessCheck),
     /// List the permissions that clients have needed and do not have, with the commands that add them
     #[command(after_help = "Examples:\n  flotilla acl missing")]
     Missing,
@@ -108,7 +108,7 @@ pub struct Rule {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("resource").required(true)
     .args(["topic", "group", "transactional_id", "cluster", "queue", "exchange"]))]
-pub struct Question {
+pub struct AccessCheck {
     /// User name
     name: String,
     /// Operation to check. For queues and exchanges, use configure, write or read
@@ -290,7 +290,7 @@ async fn ls(address: &str, format: Format, user: Option<&str>) -> anyhow::Result
     })
 }
 
-async fn check(address: &str, format: Format, asked: &Question) -> anyhow::Result<ExitCode> {
+async fn check(address: &str, format: Format, asked: &AccessCheck) -> anyhow::Result<ExitCode> {
     let named = [
         (Kind::Topic, &asked.topic),
         (Kind::Group, &asked.group),

@@ -381,7 +381,7 @@ impl Connections {
 
     /// Returns the names of this node's connections that a disk alarm or a disk quota blocks.
     #[doc(hidden)]
-    pub fn publishers_here(&self) -> Vec<String> {
+    pub fn blocked_here(&self) -> Vec<String> {
         let is_alarm = !self.base.disk_alarms().is_empty();
         let open = self.registry.open.lock();
         let blocked = open.values().filter(|open| open.waits_for_disk_quota || (is_alarm && open.has_published));

@@ -62,11 +62,15 @@ pub use node_base::router::{NodeFault, Verdict, Verdicts};
 pub use node_base::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 pub use node_base::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
 pub use node_base::rpc::peer_requests::{Channels, DiskContents, Member, NodeState, Quorum};
-pub use operations::{DrainPlan, NotBegun, Operations, Planner, Reassignments, check_added_replicas};
+pub use operations::{DrainPlan, OperationError, Operations, Planner, Reassignments, check_added_replicas};
 pub use replicas::{Difference, Digests, LocalReplicas, repair};
 pub use reports::*;
-pub use security::{ClusterSecurity, Decision, MissingPermission, NotSecured, Secured, SecuritySwitch, SwitchChange};
-pub use settings::{ClusterSettings, ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
+pub use security::{
+    ClusterSecurity, Decision, MissingPermission, Secured, SecurityError, SecuritySwitch, SwitchChange,
+};
+pub use settings::{
+    ClusterSettings, ConfigIntake, MetadataChangeError, Setting, SettingChanged, SettingsChange, unknown_setting,
+};
 pub use topics::{Topics, random_topic_id};
 pub use verdict::{Judge, Outage, OutageWatch, is_withdrawn};
 

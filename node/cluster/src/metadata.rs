@@ -133,7 +133,7 @@ impl Metadata {
         }
 
         // A leader with an older version may be unable to decode an upgrade command, so check before sending it.
-        if let Some(rejection) = self.too_early(command, &self.base.image(), std::iter::once(leader)) {
+        if let Some(rejection) = self.reject_unsupported_upgrade(command, &self.base.image(), std::iter::once(leader)) {
             return Ok(rejection);
         }
         match self.base.peers.control(leader, encoded).await {
@@ -162,7 +162,7 @@ impl Metadata {
         let command = storage::codec::decode::<Command>(&encoded, limits::ENTRY_BYTES_MAX);
         let command = command.map_err(|error| Attempt::Unknown(error.to_string()))?;
         let image = group.image().unwrap_or_default();
-        if let Some(rejection) = self.too_early(&command, &image, image.nodes.keys().copied()) {
+        if let Some(rejection) = self.reject_unsupported_upgrade(&command, &image, image.nodes.keys().copied()) {
             return Ok(rejection);
         }
 
@@ -222,7 +222,7 @@ impl Metadata {
 
     /// Waits briefly until every live node has applied metadata `version`. An application that has made a change may
     /// use it right away through a connection to another node.
-    pub async fn spread(&self, version: u64) {
+    pub async fn await_on_all_nodes(&self, version: u64) {
         let _known = self.base.call_all(AwaitImage { version }).await;
     }
 

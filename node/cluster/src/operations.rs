@@ -57,9 +57,9 @@ const FREE_SPACE: &str = "Add disk space or a node, delete topics or shorten the
 
 /// Why an operation could not be started or changed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum NotBegun {
+pub enum OperationError {
     /// Partitions would lose their majority.
-    #[error("{} partition(s) would have no majority of replicas in sync. {}", .0.len(), past_risks(.0))]
+    #[error("{} partition(s) would have no majority of replicas in sync. {}", .0.len(), advice_for_risks(.0))]
     Quorum(Vec<Risk>),
     /// All other replicas of this partition are on drained nodes, so none can become its leader.
     #[error(
@@ -68,7 +68,7 @@ pub enum NotBegun {
     )]
     Stranded(String),
     /// These replicas cannot be moved to any other node.
-    #[error("{} replica(s) cannot be moved to another node. {}", .0.len(), past_stays(.0))]
+    #[error("{} replica(s) cannot be moved to another node. {}", .0.len(), advice_for_stays(.0))]
     NoPlace(Vec<Stay>),
     /// The new replicas do not fit on these disks.
     #[error("the plan does not fit: {}. {}", list_shortages(.0), FREE_SPACE)]
@@ -85,7 +85,7 @@ pub enum NotBegun {
 }
 
 /// Returns advice for the operator about partitions that would lose their majority.
-fn past_risks(risks: &[Risk]) -> String {
+fn advice_for_risks(risks: &[Risk]) -> String {
     let mut ways = Vec::new();
     if risks.iter().any(|risk| !risk.is_unavoidable) {
         ways.push("Start the nodes that `flotilla cluster health` reports, and let them catch up.");
@@ -101,7 +101,7 @@ fn past_risks(risks: &[Risk]) -> String {
 }
 
 /// Returns advice for the operator about replicas that cannot be moved off their node.
-fn past_stays(stays: &[Stay]) -> String {
+fn advice_for_stays(stays: &[Stay]) -> String {
     let way = |stay: &Stay| match stay.why {
         Why::NoNode(_) if has_shard_replication(&stay.topic) => {
             "`flotilla cluster config set offsets.topic.replication.factor=1` reduces the replicas that \
@@ -125,16 +125,16 @@ fn list_shortages(shortages: &[Shortage]) -> String {
 }
 
 /// Fails with `NoSpace` if a plan leaves any disk short of space.
-pub(super) fn require_space(shortages: Vec<Shortage>) -> Result<(), NotBegun> {
-    if shortages.is_empty() { Ok(()) } else { Err(NotBegun::NoSpace(shortages)) }
+pub(super) fn require_space(shortages: Vec<Shortage>) -> Result<(), OperationError> {
+    if shortages.is_empty() { Ok(()) } else { Err(OperationError::NoSpace(shortages)) }
 }
 
 /// Checks that the reassignments which raise a replication factor fit on the disks. Other reassignments are not
 /// checked, and their copies wait for space if necessary.
 ///
 /// # Errors
-/// [`NotBegun::NoSpace`].
-pub async fn check_added_replicas(cluster: &Cluster, changes: &[ReplicaChange]) -> Result<(), NotBegun> {
+/// [`OperationError::NoSpace`].
+pub async fn check_added_replicas(cluster: &Cluster, changes: &[ReplicaChange]) -> Result<(), OperationError> {
     let image = cluster.image();
     let mut moves = Vec::new();
     for change in changes {
@@ -157,8 +157,8 @@ impl ClusterAdmin {
     /// replicas as fit on the disks, and is rejected if none fits.
     ///
     /// # Errors
-    /// See [`NotBegun`].
-    pub async fn rebalance(&self, leaders_only: bool) -> Result<Option<u64>, NotBegun> {
+    /// See [`OperationError`].
+    pub async fn rebalance(&self, leaders_only: bool) -> Result<Option<u64>, OperationError> {
         await_news(self).await;
         let plan = self.planner().plan_rebalance(leaders_only).await;
         if plan.moves.iter().all(|one| one.targets().next().is_none()) {
@@ -176,8 +176,13 @@ impl ClusterAdmin {
     /// Starts moving the replicas of one partition.
     ///
     /// # Errors
-    /// See [`NotBegun`].
-    pub async fn move_partition(&self, topic: &str, index: PartitionIndex, to: Vec<NodeId>) -> Result<u64, NotBegun> {
+    /// See [`OperationError`].
+    pub async fn move_partition(
+        &self,
+        topic: &str,
+        index: PartitionIndex,
+        to: Vec<NodeId>,
+    ) -> Result<u64, OperationError> {
         await_news(self).await;
         // A target node may have just restarted, so wait briefly for its first heartbeat.
         let deadline = Instant::now() + NEWS_TIMEOUT;
@@ -199,7 +204,7 @@ impl ClusterAdmin {
     ///
     /// # Errors
     /// The node is already in service, or the controller cannot be reached.
-    pub async fn restore(&self, node: NodeId) -> Result<(), NotBegun> {
+    pub async fn restore(&self, node: NodeId) -> Result<(), OperationError> {
         let had_duty = self.image().duty(node).is_some();
         let restored = self.operations().operate(Operate::Restore(node)).await;
         // If the first reply was lost, the controller rejects the retry although the command succeeded. Ignore the
@@ -215,7 +220,7 @@ impl ClusterAdmin {
     ///
     /// # Errors
     /// The operation does not exist or has ended, or the controller cannot be reached.
-    pub async fn steer(&self, id: u64, to: OperationState) -> Result<(), NotBegun> {
+    pub async fn steer(&self, id: u64, to: OperationState) -> Result<(), OperationError> {
         if to == OperationState::Cancelled {
             await_news(self).await;
             return self.operations().abort(id, to, "on demand".to_owned()).await;
@@ -239,9 +244,9 @@ impl Operations {
     }
 
     /// Rejects, before an operation starts, the targets that the controller would reject later.
-    fn check_targets(&self, to: &[NodeId]) -> Result<(), NotBegun> {
+    fn check_targets(&self, to: &[NodeId]) -> Result<(), OperationError> {
         let reject =
-            |message| Err(NotBegun::Refused(controller::Error { code: Code::InvalidReplicaAssignment, message }));
+            |message| Err(OperationError::Refused(controller::Error { code: Code::InvalidReplicaAssignment, message }));
         let image = self.base.image();
         let distinct: BTreeSet<&NodeId> = to.iter().collect();
         if to.is_empty() || distinct.len() < to.len() {
@@ -264,11 +269,11 @@ impl Operations {
     }
 
     /// Stores a new operation in the controller and returns its id. A random token lets the controller detect a retry.
-    pub(super) async fn begin(&self, kind: OperationKind, moves: Vec<Move>, total: u32) -> Result<u64, NotBegun> {
+    pub(super) async fn begin(&self, kind: OperationKind, moves: Vec<Move>, total: u32) -> Result<u64, OperationError> {
         self.operate(Operate::Start { token: rand::random(), kind, moves, total }).await
     }
 
-    pub(super) async fn operate(&self, operate: Operate) -> Result<u64, NotBegun> {
+    pub(super) async fn operate(&self, operate: Operate) -> Result<u64, OperationError> {
         Ok(outcome::operation(self.metadata.control(Permit::node(Command::Operate(operate))).await?.outcome)??)
     }
 
@@ -337,7 +342,7 @@ impl Operations {
         image: &Image,
         operation: &Operation,
         scheduler: &mut Scheduler<'_>,
-    ) -> Result<(), NotBegun> {
+    ) -> Result<(), OperationError> {
         let fleet = if scheduler.needs_fleet(operation) { Some(self.planner.fleet().await) } else { None };
         let Round { starts, mut progress, standing } = scheduler.round(operation, fleet);
 
@@ -364,14 +369,19 @@ impl Operations {
 
     /// Finishes an operation whose moves are done. A decommission stays open, and plans more moves if necessary, until
     /// its node has no replicas and has given up its vote in the controller.
-    async fn conclude(&self, operation: &Operation, mut progress: Progress, note: String) -> Result<(), NotBegun> {
+    async fn conclude(
+        &self,
+        operation: &Operation,
+        mut progress: Progress,
+        note: String,
+    ) -> Result<(), OperationError> {
         if let OperationKind::Decommission(node) = operation.kind {
             if self.base.image().is_used(node) {
                 match self.plan_decommission(node, false).await {
                     Ok(more) => progress.more = more.moves,
                     // Leave the byte counts out of the note: they change constantly, and each new note is a metadata
                     // write.
-                    Err(NotBegun::NoSpace(_)) => {
+                    Err(OperationError::NoSpace(_)) => {
                         progress.note = "waiting because the other nodes have too little disk space".to_owned();
                     }
                     Err(why) => progress.note = format!("cancel this operation and start it again: {why}"),
@@ -413,7 +423,7 @@ impl Operations {
     }
 
     /// Stores an operation's progress in the controller, unless nothing has changed.
-    pub(super) async fn record(&self, operation: &Operation, progress: Progress) -> Result<(), NotBegun> {
+    pub(super) async fn record(&self, operation: &Operation, progress: Progress) -> Result<(), OperationError> {
         let Progress { done, changed, more, handed_over, note, .. } = &progress;
         let counted = handed_over.is_some_and(|count| count != operation.finished);
         let is_news = !done.is_empty() || !changed.is_empty() || !more.is_empty() || counted || *note != operation.note;
@@ -423,14 +433,14 @@ impl Operations {
         Ok(())
     }
 
-    pub(super) async fn finish(&self, operation: &Operation, note: String) -> Result<(), NotBegun> {
+    pub(super) async fn finish(&self, operation: &Operation, note: String) -> Result<(), OperationError> {
         let id = operation.id;
         let to = OperationState::Finished;
         self.operate(Operate::Steer { id, to, note }).await.map(drop)
     }
 
     /// Asks the controller to change the target replicas of partitions. Returns the result of each change.
-    async fn alter(&self, changes: Vec<ReplicaChange>) -> Result<Vec<Result<(), controller::Error>>, NotBegun> {
+    async fn alter(&self, changes: Vec<ReplicaChange>) -> Result<Vec<Result<(), controller::Error>>, OperationError> {
         if changes.is_empty() {
             return Ok(Vec::new());
         }
@@ -442,7 +452,7 @@ impl Operations {
 
     /// Stops counting removed initial nodes in the default replication factor. This command is separate from the
     /// removal and can be lost, so the controller's leader also calls this function periodically.
-    pub(super) async fn forget_removed_founders(&self) -> Result<(), NotBegun> {
+    pub(super) async fn forget_removed_founders(&self) -> Result<(), OperationError> {
         let image = self.base.image();
         if image.founders as usize > image.nodes.len() && image.retired.nodes().next().is_some() {
             self.operate(Operate::ForgetFounders).await?;
@@ -451,7 +461,7 @@ impl Operations {
     }
 
     /// Ends an operation as cancelled or failed, and reverts the moves that are still copying.
-    async fn abort(&self, id: u64, to: OperationState, note: String) -> Result<(), NotBegun> {
+    async fn abort(&self, id: u64, to: OperationState, note: String) -> Result<(), OperationError> {
         // Read the moves first, because the controller truncates their list when the operation ends.
         let before = self.base.image().operations.get(&id).cloned();
         let steered = self.operate(Operate::Steer { id, to, note }).await;

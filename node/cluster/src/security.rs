@@ -37,7 +37,7 @@ const SET_A_SECRET: &str = "set cluster.secret on every node first, without clus
 
 /// Why a change of the security settings failed.
 #[derive(Debug, thiserror::Error)]
-pub enum NotSecured {
+pub enum SecurityError {
     #[error(transparent)]
     Access(#[from] access::AccessError),
     #[error(transparent)]
@@ -103,7 +103,7 @@ impl ClusterSecurity {
     ///
     /// # Errors
     /// An error means that no change was made, unless the controller's reply was lost.
-    pub async fn secure(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Secured, NotSecured> {
+    pub async fn secure(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Secured, SecurityError> {
         self.may_secure(caller).await?;
         if changes.iter().any(stores_credential) {
             self.check_peer_ports().await?;
@@ -128,7 +128,7 @@ impl ClusterSecurity {
         &self,
         caller: &Caller,
         changes: Vec<SecurityChange>,
-    ) -> Result<Secured, NotSecured> {
+    ) -> Result<Secured, SecurityError> {
         let actions: Vec<String> = changes.iter().map(SecurityChange::to_string).collect();
         let reply = self.metadata.control(Permit::node(Command::Secure(Named(changes)))).await?;
         let results = outcome::each(reply.outcome)?;
@@ -145,7 +145,7 @@ impl ClusterSecurity {
     ///
     /// # Errors
     /// The change is rejected, or the controller does not respond.
-    pub async fn secure_one(&self, caller: &Caller, change: SecurityChange) -> Result<Vec<NodeId>, NotSecured> {
+    pub async fn secure_one(&self, caller: &Caller, change: SecurityChange) -> Result<Vec<NodeId>, SecurityError> {
         self.secure_all(caller, vec![change]).await
     }
 
@@ -154,7 +154,11 @@ impl ClusterSecurity {
     /// # Errors
     /// Returns the first rejection, in which case the other changes may have been applied. Also fails if the controller
     /// does not respond.
-    pub async fn secure_all(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Vec<NodeId>, NotSecured> {
+    pub async fn secure_all(
+        &self,
+        caller: &Caller,
+        changes: Vec<SecurityChange>,
+    ) -> Result<Vec<NodeId>, SecurityError> {
         let Secured { results, lagging } = self.secure(caller, changes).await?;
         results.into_iter().collect::<Result<(), _>>()?;
         Ok(lagging)
@@ -165,7 +169,7 @@ impl ClusterSecurity {
     ///
     /// # Errors
     /// See [`Self::secure`]. Also fails if the controller rejects a user.
-    pub async fn adopt_users(&self, caller: &Caller) -> Result<Vec<String>, NotSecured> {
+    pub async fn adopt_users(&self, caller: &Caller) -> Result<Vec<String>, SecurityError> {
         self.may_secure(caller).await?;
         let mut adopted = Vec::new();
         for (name, password) in self.base.config().listeners.amqp.users.named() {
@@ -194,7 +198,7 @@ impl ClusterSecurity {
     ///
     /// # Errors
     /// See [`Self::secure_one`].
-    pub async fn make_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, NotSecured> {
+    pub async fn make_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, SecurityError> {
         self.secure_one(caller, SecurityChange::FirstAuthority(self.access.new_authority()?)).await
     }
 
@@ -202,7 +206,7 @@ impl ClusterSecurity {
     ///
     /// # Errors
     /// See [`Self::secure_one`].
-    pub async fn rotate_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, NotSecured> {
+    pub async fn rotate_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, SecurityError> {
         let change = match &self.base.image().security().next_authority {
             Some(next) => SecurityChange::SwitchAuthority(next.name.clone()),
             None => SecurityChange::NextAuthority(self.access.new_authority()?),
@@ -216,7 +220,7 @@ impl ClusterSecurity {
         &self,
         caller: &Caller,
         switch: SecuritySwitch,
-    ) -> Result<Vec<String>, NotSecured> {
+    ) -> Result<Vec<String>, SecurityError> {
         self.may_secure(caller).await?;
         let image = self.base.image();
         let reports = self.base.call_each(requests::Security {}).await;
@@ -259,11 +263,11 @@ impl ClusterSecurity {
         caller: &Caller,
         switch: SecuritySwitch,
         to: SwitchChange,
-    ) -> Result<Vec<NodeId>, NotSecured> {
+    ) -> Result<Vec<NodeId>, SecurityError> {
         if to != SwitchChange::Off {
             let refused = self.would_reject(caller, switch).await?;
             if to != SwitchChange::Forced && !refused.is_empty() {
-                return Err(NotSecured::WouldRefuse(refused));
+                return Err(SecurityError::WouldRefuse(refused));
             }
         }
         if to == SwitchChange::Try {
@@ -281,7 +285,7 @@ impl ClusterSecurity {
     ///
     /// # Errors
     /// The caller is not an administrator, this node is not a member yet, or the storage level is below 4.
-    pub async fn may_secure(&self, caller: &Caller) -> Result<(), NotSecured> {
+    pub async fn may_secure(&self, caller: &Caller) -> Result<(), SecurityError> {
         if !self.access.has_acl_to_alter_cluster(caller) {
             self.access.require(caller, RequiredAccess::ADMINISTER).await?;
         }

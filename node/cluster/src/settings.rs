@@ -80,7 +80,7 @@ pub struct SettingChanged {
 
 /// Why a change of settings, features or topics failed.
 #[derive(Debug, thiserror::Error)]
-pub enum NotSet {
+pub enum MetadataChangeError {
     /// The request is invalid, or the controller has rejected it.
     #[error(transparent)]
     Refused(#[from] controller::Error),
@@ -144,7 +144,11 @@ impl ClusterSettings {
     ///
     /// # Errors
     /// The caller lacks permission, a key or a value is rejected, or the controller cannot be reached.
-    pub async fn change(&self, caller: &Caller, change: SettingsChange) -> Result<Vec<SettingChanged>, NotSet> {
+    pub async fn change(
+        &self,
+        caller: &Caller,
+        change: SettingsChange,
+    ) -> Result<Vec<SettingChanged>, MetadataChangeError> {
         let resource = change.node.map_or(ConfigResource::Cluster, |node| ConfigResource::Node(NodeId(node)));
         self.change_configs(caller, resource, change.set, change.unset, change.dry_run).await
     }
@@ -160,10 +164,10 @@ impl ClusterSettings {
         set: BTreeMap<String, String>,
         unset: Vec<String>,
         dry_run: bool,
-    ) -> Result<Vec<SettingChanged>, NotSet> {
+    ) -> Result<Vec<SettingChanged>, MetadataChangeError> {
         if let Some(key) = unset.iter().find(|key| set.contains_key(*key)) {
             let message = format!("{key} cannot be both set and unset");
-            return Err(NotSet::Refused(controller::Error { code: Code::InvalidRequest, message }));
+            return Err(MetadataChangeError::Refused(controller::Error { code: Code::InvalidRequest, message }));
         }
         let set = set.into_iter().map(|(key, value)| ConfigOp { key, kind: OpKind::Set, value: Some(value) });
         let unset = unset.into_iter().map(|key| ConfigOp { key, kind: OpKind::Delete, value: None });
@@ -177,7 +181,7 @@ impl ClusterSettings {
             // rejected as a typo, unless it is already stored.
             if resource.is_broker() && resource.key(&op.key).is_none() && !before.contains_key(&op.key) {
                 let message = unknown_setting(&op.key);
-                return Err(NotSet::Refused(controller::Error { code: Code::InvalidConfig, message }));
+                return Err(MetadataChangeError::Refused(controller::Error { code: Code::InvalidConfig, message }));
             }
             ops.push(op);
         }

@@ -20,7 +20,7 @@ use node_base::Base;
 use self::auto_create::PendingTopics;
 use crate::access::{Access, Caller, Run};
 use crate::metadata::outcome;
-use crate::{ClusterSettings, Metadata, NotSet};
+use crate::{ClusterSettings, Metadata, MetadataChangeError};
 
 pub use auto_create::random_topic_id;
 
@@ -41,7 +41,12 @@ impl Topics {
 
     /// Creates a topic. With `dry_run`, the controller only validates the topic and reports the defaults that it would
     /// use.
-    pub async fn create(&self, caller: &Caller, mut topic: NewTopic, dry_run: bool) -> Result<CreatedTopic, NotSet> {
+    pub async fn create(
+        &self,
+        caller: &Caller,
+        mut topic: NewTopic,
+        dry_run: bool,
+    ) -> Result<CreatedTopic, MetadataChangeError> {
         let intake = self.settings.config_intake().await;
         let resource = ConfigResource::Topic(topic.name.clone());
         for (name, value) in std::mem::take(&mut topic.configs) {
@@ -54,16 +59,16 @@ impl Topics {
         Ok(outcome::only(created)??)
     }
 
-    pub async fn delete(&self, caller: &Caller, topic: TopicId) -> Result<(), NotSet> {
+    pub async fn delete(&self, caller: &Caller, topic: TopicId) -> Result<(), MetadataChangeError> {
         let delete = DeleteTopics { topics: vec![TopicRef::Id(topic)] };
         let deleted = outcome::deleted(self.change_topics(caller, Command::DeleteTopics(delete)).await?)?;
         outcome::only(deleted)??;
         Ok(())
     }
 
-    async fn change_topics(&self, caller: &Caller, command: Command) -> Result<Outcome, NotSet> {
-        let reply = self.metadata.control_for(caller, self.access.authorize(caller, Run, command)?).await?;
-        self.metadata.spread(reply.version).await;
+    async fn change_topics(&self, caller: &Caller, command: Command) -> Result<Outcome, MetadataChangeError> {
+        let reply = self.metadata.control_throttled(caller, self.access.authorize(caller, Run, command)?).await?;
+        self.metadata.await_on_all_nodes(reply.version).await;
         Ok(reply.outcome)
     }
 }

@@ -9,7 +9,7 @@ use model::controller::{self, Code, TopologyError};
 use node_base::PeerCallError;
 use node_cluster::access::{AccessError, Forbidden};
 use node_cluster::log::{ProduceError, SearchError};
-use node_cluster::{NotBegun, NotSet};
+use node_cluster::{MetadataChangeError, OperationError};
 use node_delivery::CursorError;
 use node_groups::{NotAborted, NotChanged, NotRebalanced, NotReported};
 use node_queues::publication::{InvalidMessage, NotConfirmed};
@@ -117,26 +117,26 @@ impl From<controller::Error> for Failure {
     }
 }
 
-impl From<NotSet> for Failure {
-    fn from(error: NotSet) -> Self {
+impl From<MetadataChangeError> for Failure {
+    fn from(error: MetadataChangeError) -> Self {
         match error {
-            NotSet::Refused(error) => error.into(),
-            NotSet::Forbidden(forbidden) => forbidden.into(),
-            NotSet::Controller(_) => Self::new(UNAVAILABLE, error),
+            MetadataChangeError::Refused(error) => error.into(),
+            MetadataChangeError::Forbidden(forbidden) => forbidden.into(),
+            MetadataChangeError::Controller(_) => Self::new(UNAVAILABLE, error),
         }
     }
 }
 
-impl From<NotBegun> for Failure {
-    fn from(error: NotBegun) -> Self {
+impl From<OperationError> for Failure {
+    fn from(error: OperationError) -> Self {
         match error {
-            NotBegun::Refused(error) => error.into(),
-            NotBegun::Controller(error) => error.into(),
-            NotBegun::Quorum(_)
-            | NotBegun::Stranded(_)
-            | NotBegun::NoPlace(_)
-            | NotBegun::NoSpace(_)
-            | NotBegun::InUse(..) => Self::refused(error),
+            OperationError::Refused(error) => error.into(),
+            OperationError::Controller(error) => error.into(),
+            OperationError::Quorum(_)
+            | OperationError::Stranded(_)
+            | OperationError::NoPlace(_)
+            | OperationError::NoSpace(_)
+            | OperationError::InUse(..) => Self::refused(error),
         }
     }
 }

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_append_has_the_error_code_of_its_cause() {
+    fn a_rejected_append_has_the_error_code_of_its_cause() {
         let gap = AppendError::OutOfOrderSequence { first: 7, last: 3 };
         assert_eq!(Verb::Append.code(&gap.into()), ErrorCode::OutOfOrderSequenceNumber);
         let fenced = AppendError::InvalidProducerEpoch { epoch: 0, current: 1 };

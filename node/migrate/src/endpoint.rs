@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_url_is_not_repeated() {
+    fn a_rejected_url_is_not_repeated() {
         for url in ["redis://ann:secret@a", "redis://ann:secret", "nats://a?token=secret", "secret", "kafka://"] {
             let error = Endpoint::new(url, &SourceOptions::default()).err().unwrap();
             assert!(!format!("{error:#}").contains("secret"), "{url}");

@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_lose_or_misplace_messages_is_refused_by_name() {
+    fn what_would_lose_or_misplace_messages_is_rejected_by_name() {
         for (request, words) in [
             (r#"{"mirror": {"name": "other"}}"#, "mirror"),
             (r#"{"republish": {"dest": "x"}}"#, "republish"),

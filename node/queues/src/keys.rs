@@ -75,12 +75,17 @@ impl Keys {
     }
 
     /// Rejects a stream command with `WrongType` if none of its keys names a log and at least one is a string. Only
-    /// strings on which the caller has `right` count, so the error does not reveal other strings.
-    pub async fn reject_strings(&self, caller: &Caller, right: Operation, mut keys: Vec<&str>) -> Result<(), KeyError> {
+    /// strings on which the caller has `operation` count, so the error does not reveal other strings.
+    pub async fn reject_strings(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        mut keys: Vec<&str>,
+    ) -> Result<(), KeyError> {
         if self.queues.streams().strings_log().is_none() || keys.iter().any(|key| self.is_log(key)) {
             return Ok(());
         }
-        keys.retain(|key| self.access.may(caller, right, &resource(key)));
+        keys.retain(|key| self.access.may(caller, operation, &resource(key)));
         let found = self.find_strings(&keys, false).await?;
         if found.iter().any(Option::is_some) { Err(KeyError::WrongType) } else { Ok(()) }
     }

@@ -21,7 +21,7 @@
 //! - [`StreamLogs`] (`streams`) finds, creates and deletes the logs that store Redis keys.
 //! - [`QueueHistory`] (`history`) deletes settled messages when an operator asks for it or disk space is low.
 //! - [`QueueInspection`] (`inspection`) shows messages to operators without consuming them.
-//! - [`QueueRestore`] (`restore`) creates a stream, and loads it from a backup.
+//! - [`StreamRestore`] (`restore`) creates a stream, and loads it from a backup.
 //!
 //! The remaining operations are methods of [`Queues`] itself:
 //!
@@ -71,7 +71,7 @@ pub use node_delivery::{
 };
 pub use purge_and_seek::{NotSought, QueueChange};
 pub use redrive::Redriven;
-pub use restore::{NotRestored, QueueRestore, RestorePlan, RestoreRequest};
+pub use restore::{NotRestored, RestorePlan, RestoreRequest, StreamRestore};
 pub use streams::{KeyError, StreamLogs};
 pub use topology::{
     ArgumentError, ArgumentsOf, BindingReport, Declaration, DeclaredQueue, DestinationKind, Draft, ExchangeDeclaration,
@@ -98,7 +98,7 @@ struct Inner {
     history: QueueHistory,
     reports: QueueReports,
     inspection: QueueInspection,
-    restore: QueueRestore,
+    restore: StreamRestore,
     replies: replies::Replies,
 }
 
@@ -120,7 +120,7 @@ impl Queues {
         let history = QueueHistory::new(cluster.clone(), log.clone(), delivery.clone());
         let reports = QueueReports::new(cluster.clone(), delivery.clone(), topology.clone(), history.clone());
         let inspection = QueueInspection::new(cluster.clone(), delivery.clone());
-        let restore = QueueRestore::new(cluster.clone(), delivery.clone(), topology.clone(), streams.clone());
+        let restore = StreamRestore::new(cluster.clone(), delivery.clone(), topology.clone(), streams.clone());
         Self(Arc::new(Inner {
             log,
             cluster,
@@ -164,7 +164,7 @@ impl Queues {
         &self.0.inspection
     }
 
-    pub fn restore(&self) -> &QueueRestore {
+    pub fn restore(&self) -> &StreamRestore {
         &self.0.restore
     }
 

@@ -131,7 +131,7 @@ impl Client {
     pub fn reset(&self) {
         self.channels.clear();
         *self.login.lock() = Login { caller: self.at_first.clone(), visit: None };
-        let _or_the_next_command_is_refused = self.registered.note_login(&self.at_first, "");
+        let _or_the_next_command_is_rejected = self.registered.note_login(&self.at_first, "");
         self.registered.set_name("");
         self.output.set_protocol(Protocol::Resp2);
     }

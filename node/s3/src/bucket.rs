@@ -211,7 +211,7 @@ fn has_code(error: &object_store::Error, code: &str) -> bool {
 
 /// An upload hashes its whole body before it first waits. That step runs on another thread, not on one that serves
 /// clients. The rest stays with the caller, who can drop it.
-#[allow(clippy::disallowed_methods, reason = "this is a seam, which the simulation does not link")]
+#[allow(clippy::disallowed_methods, reason = "this is platform code, which the simulation does not link")]
 async fn put_aside(client: AmazonS3, path: Path, bytes: Bytes) -> object_store::Result<PutResult> {
     let payload: PutPayload = bytes.chunks(CHUNK_BYTES).map(|chunk| bytes.slice_ref(chunk)).collect();
     let mut upload = async move { client.put(&path, payload).await }.boxed();

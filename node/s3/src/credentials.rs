@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_whole_key_is_refused_and_not_quoted() {
+    fn a_file_without_a_whole_key_is_rejected_and_not_quoted() {
         for (text, words) in [
             ("", "must contain the lines"),
             ("id:swordfish", "must contain the lines"),

@@ -292,7 +292,7 @@ async fn a_redirect_is_not_followed() {
 }
 
 #[tokio::test]
-async fn foreign_names_stop_no_listing_and_a_cut_listing_is_refused() {
+async fn foreign_names_stop_no_listing_and_a_cut_listing_is_rejected() {
     let odd = ["prod//a", "prod/../a", "prod/a&#x1;", "prod/a/"].map(object).concat();
     let cut = "<IsTruncated>true</IsTruncated>";
     let first = page("prod//b", &format!("{odd}{cut}<NextContinuationToken>a/b+=</NextContinuationToken>"));
@@ -325,7 +325,7 @@ async fn a_role_gets_its_key_once_from_the_metadata_service() {
 }
 
 #[tokio::test]
-async fn a_refused_role_is_named_without_its_token() {
+async fn a_rejected_role_is_named_without_its_token() {
     let token = file("swordfish");
     let variables = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", token.path().display().to_string()),
@@ -359,7 +359,7 @@ async fn a_store_must_show_a_certificate_of_the_given_ca() {
 }
 
 #[test]
-fn a_setting_that_would_lead_elsewhere_is_refused() {
+fn a_setting_that_would_lead_elsewhere_is_rejected() {
     let credentials = file(CREDENTIALS);
     for (bucket, region, endpoint, words) in [
         ("a#b", "north", "http://127.0.0.1:1", "archive.to"),

@@ -151,7 +151,7 @@ async fn answer(handles: &NodeHandles, peer_request: PeerRequest) -> Result<Peer
             PeerResponse::DiskContents(Report(handles.log_reader.disk_usage().map_err(RemoteError::failed)?.into()))
         }
         PeerRequest::Connections => PeerResponse::Connections(cluster.connections().connections_here()),
-        PeerRequest::Publishers => PeerResponse::Publishers(cluster.connections().publishers_here()),
+        PeerRequest::Publishers => PeerResponse::Publishers(cluster.connections().blocked_here()),
         PeerRequest::Security => PeerResponse::Security(Report(handles.access.report_here())),
         PeerRequest::CloseConnection { name, why } => {
             PeerResponse::Closed(cluster.connections().close_connection_here(ClientScope::Amqp, &name, &why))
@@ -185,7 +185,7 @@ async fn answer(handles: &NodeHandles, peer_request: PeerRequest) -> Result<Peer
         PeerRequest::Queues(only) => PeerResponse::Queues(reports.stats_here(only)),
         PeerRequest::Channels(queue) => PeerResponse::Channels(reports.channels_here(queue)),
         PeerRequest::ActiveConsumers(log) => PeerResponse::ActiveConsumers(active_consumers(handles, log)),
-        PeerRequest::HistoryBytes(queue) => PeerResponse::HistoryBytes(queues.history().history_bytes_here(queue)?),
+        PeerRequest::HistoryBytes(queue) => PeerResponse::HistoryBytes(queues.history().bytes_here(queue)?),
         PeerRequest::HotKey(queue) => PeerResponse::HotKey(Report(reports.hot_key_here(queue).await?)),
         PeerRequest::ReachedBounds => {
             PeerResponse::ReachedBounds(Report(reports.reached_bounds_with_keys_here().await))

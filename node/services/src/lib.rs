@@ -14,4 +14,4 @@ pub mod monitor;
 mod protocols;
 pub mod recovery;
 
-pub use protocols::{ListenerContext, Protocol, Protocols};
+pub use protocols::{ListenerContext, Protocols, RunListener};

@@ -23,7 +23,7 @@ mod topology;
 
 use model::controller::Image;
 use model::controller::security::Role;
-use node_cluster::NotSecured;
+use node_cluster::SecurityError;
 use node_cluster::access::{AccessKind, Caller, RequiredAccess};
 use node_queues::TopologyFailure;
 
@@ -42,7 +42,7 @@ pub const EXPORT_ACCESS: RequiredAccess = RequiredAccess::new(Role::Admin, Acces
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
     #[error(transparent)]
-    Security(#[from] NotSecured),
+    Security(#[from] SecurityError),
     #[error(transparent)]
     Topology(#[from] TopologyFailure),
     #[error("the manifest has errors, so nothing was applied")]
@@ -55,7 +55,7 @@ pub enum ApplyError {
 
 /// The manifest that recreates the cluster's objects.
 pub async fn export(handles: &NodeHandles, caller: &Caller) -> Result<ManifestExport, ApplyError> {
-    handles.access.require(caller, EXPORT_ACCESS).await.map_err(NotSecured::from)?;
+    handles.access.require(caller, EXPORT_ACCESS).await.map_err(SecurityError::from)?;
     let draft = Box::pin(handles.queues.topology().draft()).await?;
     let mut manifest = inventory(draft.image()).into_manifest();
     for (kind, entries) in &mut manifest {
@@ -72,7 +72,7 @@ pub async fn export(handles: &NodeHandles, caller: &Caller) -> Result<ManifestEx
 
 /// Validates the whole manifest, and then applies it unless the request is a dry run.
 pub async fn apply(handles: &NodeHandles, caller: &Caller, request: ApplyRequest) -> Result<ApplyReport, ApplyError> {
-    handles.access.require(caller, APPLY_ACCESS).await.map_err(NotSecured::from)?;
+    handles.access.require(caller, APPLY_ACCESS).await.map_err(SecurityError::from)?;
     if request.manifest.keys().any(|kind| kind.is_security()) {
         handles.cluster.security().may_secure(caller).await?;
     }

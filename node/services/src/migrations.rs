@@ -195,7 +195,7 @@ async fn admit(cluster: &Cluster, caller: &Caller) -> Result<(), MigrationError>
 }
 
 async fn current_image(cluster: &Cluster) -> Result<Arc<Image>, MigrationError> {
-    if !Box::pin(cluster.check_image_anew()).await {
+    if !Box::pin(cluster.check_image_now()).await {
         return Err(MigrationError::Unavailable("this node cannot reach the controller".to_owned()));
     }
     Ok(cluster.image())

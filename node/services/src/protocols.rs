@@ -7,7 +7,7 @@ use node_cluster::listening::Budget;
 use crate::handles::NodeHandles;
 
 /// Serves one protocol. The task ends after the stop, once it has answered the requests that it has read.
-pub type Protocol = fn(ListenerContext) -> Task;
+pub type RunListener = fn(ListenerContext) -> Task;
 
 /// Everything that a protocol needs to serve its clients.
 pub struct ListenerContext {
@@ -22,9 +22,9 @@ pub struct ListenerContext {
 /// The protocols that a program is built with. A listener whose protocol is absent is closed when the node starts.
 #[derive(Clone, Copy, Default)]
 pub struct Protocols {
-    pub admin: Option<Protocol>,
-    pub kafka: Option<Protocol>,
-    pub redis: Option<Protocol>,
-    pub nats: Option<Protocol>,
-    pub amqp: Option<Protocol>,
+    pub admin: Option<RunListener>,
+    pub kafka: Option<RunListener>,
+    pub redis: Option<RunListener>,
+    pub nats: Option<RunListener>,
+    pub amqp: Option<RunListener>,
 }

@@ -108,7 +108,7 @@ async fn the_document_of_one_virtual_host_goes_where_the_path_says() {
 }
 
 #[tokio::test]
-async fn files_are_read_as_they_were_saved_or_refused_with_the_cause() {
+async fn files_are_read_as_they_were_saved_or_rejected_with_the_cause() {
     let node = start().await;
     let text = |name: &str| format!("{{\r\n\"vhosts\": [{{\"name\": \"größe-{name}\"}}]\r\n}}\r\n");
     let form = "--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"d.json\"\r\n\r\n";

@@ -10,7 +10,7 @@ const CHANNELS: u16 = 32;
 
 /// 9,200 of these bindings would be more than the controller could read after a restart.
 #[tokio::test]
-async fn bindings_are_refused_in_words_before_they_are_too_many_bytes_to_start_with() {
+async fn bindings_are_rejected_in_words_before_they_are_too_many_bytes_to_start_with() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     // Nearly 16 KiB.

@@ -30,7 +30,7 @@ async fn the_server_says_who_it_is_and_what_it_can() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_refused() {
+async fn a_wrong_password_is_rejected() {
     let node = start().await;
     let mut client = Frames::connect(&node).await;
     client.begin(b"\0guest\0wrong").await;
@@ -68,14 +68,14 @@ async fn limits_are_negotiated_within_bounds() {
 }
 
 #[tokio::test]
-async fn an_unknown_virtual_host_is_refused() {
+async fn an_unknown_virtual_host_is_rejected() {
     let node = start().await;
     let mut client = Frames::open_with(&node, "elsewhere", 0).await;
     assert_eq!(client.closed(530).await, "NOT_ALLOWED - vhost elsewhere not found");
 }
 
 #[tokio::test]
-async fn a_method_before_its_time_is_refused() {
+async fn a_method_before_its_time_is_rejected() {
     let node = start().await;
     let mut client = Frames::connect(&node).await;
     client.raw(&frame::PROTOCOL_HEADER).await;

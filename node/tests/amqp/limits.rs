@@ -61,7 +61,7 @@ async fn a_message_with_a_known_key_is_confirmed_and_not_queued_again() {
 }
 
 #[tokio::test]
-async fn a_full_queue_rejects_and_may_bury_what_it_refused() {
+async fn a_full_queue_rejects_and_may_bury_what_it_rejected() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     client.declare("graves", Table::default()).await;

@@ -259,7 +259,7 @@ async fn things_are_declared_and_deleted_one_by_one() {
 }
 
 #[tokio::test]
-async fn a_publish_is_refused_for_what_would_close_a_channel() {
+async fn a_publish_is_rejected_for_what_would_close_a_channel() {
     let node = start().await;
     let internal = json!({ "type": "fanout", "internal": true });
     assert_eq!(asked(&node, "PUT /api/queues/%2F/jobs", &json!({})).await.0, 201);

@@ -69,7 +69,7 @@ async fn a_policy_changes_queues_that_live_and_what_they_bury() {
 }
 
 #[tokio::test]
-async fn policies_are_refused_listed_and_go_through_definitions() {
+async fn policies_are_rejected_listed_and_go_through_definitions() {
     let node = start().await;
     let refused = [
         (json!({ "pattern": "(", "definition": {} }), "is not a valid regular expression"),

@@ -149,7 +149,7 @@ async fn a_throttled_client_that_has_gone_frees_its_place_and_what_was_read_ahea
 }
 
 #[tokio::test]
-async fn a_queue_and_a_channel_beyond_their_limits_are_refused() {
+async fn a_queue_and_a_channel_beyond_their_limits_are_rejected() {
     let node = start().await;
     set(&node, QuotaEntity::of_vhost("/"), "max-queues", Some(1.0)).await;
     set(&node, QuotaEntity::of_user("guest"), "max-channels", Some(1.0)).await;

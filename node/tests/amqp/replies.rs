@@ -70,7 +70,7 @@ async fn replies_come_from_any_node_in_order_and_end_with_the_channel() {
 }
 
 #[tokio::test]
-async fn copies_are_sent_and_what_is_no_direct_reply_is_refused() {
+async fn copies_are_sent_and_what_is_no_direct_reply_is_rejected() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     client.send(1, replies(false, "answers")).await;

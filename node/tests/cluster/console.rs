@@ -68,7 +68,7 @@ async fn forms_take_units_and_find_a_binding_by_its_text() {
 
 /// A key that a form offers and its service does not know would be rejected, or would get a warning.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rooms_know_every_key_that_a_form_offers() {
+async fn the_server_knows_every_key_that_a_form_offers() {
     let world = World::new(1, 1);
     let nodes = world.found().await;
     let admin = nodes[0].addresses().admin;

@@ -2,7 +2,7 @@
 use model::controller::OperationState;
 use model::{NodeId, PartitionIndex};
 use node::Node;
-use node::cluster::NotBegun;
+use node::cluster::OperationError;
 use node::handles::NodeHandles;
 use node::monitor::Finding;
 
@@ -29,7 +29,7 @@ async fn a_plan_that_does_not_fit_is_rejected_with_the_figures() {
     ];
     for rejection in rejections {
         let text = rejection.to_string();
-        assert!(matches!(rejection, NotBegun::NoSpace(_)), "{text}");
+        assert!(matches!(rejection, OperationError::NoSpace(_)), "{text}");
         assert!(text.contains("the disk of node 4 needs") && text.contains("a reserve of 320.0 MiB"), "{text}");
     }
     assert!(brokers[0].image().operations.is_empty());

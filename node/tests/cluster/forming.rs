@@ -267,7 +267,7 @@ async fn a_wiped_node_that_held_the_only_copy_starts_no_raft_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn directories_and_clusters_of_others_are_refused_in_words() {
+async fn directories_and_clusters_of_others_are_rejected_in_words() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
     ready(node.handles()).await;

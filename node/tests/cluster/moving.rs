@@ -139,7 +139,11 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     asked.unwrap();
     sleep(Duration::from_secs(1)).await;
     assert_eq!(nodes_of(all[0], partition), [1, 2, 5, 3]);
-    assert_eq!(all[0].cluster.planner().reassignments().await[0].to, [1, 2, 5].map(NodeId), "operators see the change");
+    assert_eq!(
+        all[0].cluster.planner().external_moves().await[0].to,
+        [1, 2, 5].map(NodeId),
+        "operators see the change"
+    );
     append(&all, partition, "meanwhile").await;
     ask(all[0], partition, Wanted::Before).await.unwrap();
     finished(&all, partition).await;

@@ -12,7 +12,7 @@ use model::{GroupId, NodeId, PartitionIndex};
 use node::Node;
 use node::access::{Caller, Permit};
 use node::base::PartitionRef;
-use node::cluster::{Cluster, ClusterAdmin, NotBegun, TransferError, random_topic_id};
+use node::cluster::{Cluster, ClusterAdmin, OperationError, TransferError, random_topic_id};
 use node::handles::NodeHandles;
 
 pub fn operating(cluster: &Cluster) -> ClusterAdmin {
@@ -81,7 +81,7 @@ async fn drained(handles: &NodeHandles, node: u32) -> u64 {
     loop {
         match operating(&handles.cluster).drain(NodeId(node), false).await {
             Ok(taken) => return taken.operation.unwrap(),
-            Err(NotBegun::Quorum(_)) => tokio::time::sleep(Duration::from_millis(100)).await,
+            Err(OperationError::Quorum(_)) => tokio::time::sleep(Duration::from_millis(100)).await,
             Err(other) => panic!("{other}"),
         }
     }
@@ -103,7 +103,10 @@ async fn a_new_node_is_filled_while_the_controller_moves_and_nothing_is_lost() {
     let plan = handles.cluster.planner().plan_rebalance(false).await;
     assert!(!plan.moves.is_empty() && plan.stays.is_empty(), "{plan:?}");
     let id = operating(&handles.cluster).rebalance(false).await.unwrap().unwrap();
-    assert!(matches!(operating(&handles.cluster).rebalance(false).await, Err(NotBegun::Refused(_))), "one at a time");
+    assert!(
+        matches!(operating(&handles.cluster).rebalance(false).await, Err(OperationError::Refused(_))),
+        "one at a time"
+    );
     let leader = handles.controller();
     let other = [1, 2, 3].map(NodeId).into_iter().find(|node| Some(*node) != leader).unwrap();
     // On a busy machine the leader may have changed already, or the transfer may time out.
@@ -145,12 +148,12 @@ async fn a_drained_node_leads_nothing_until_it_is_restored() {
     eventually("it is given nothing", || leads(2) == 0).await;
     operating(&handles.cluster).restore(NodeId(2)).await.unwrap();
     eventually("node 2 leads again", || leads(2) > 0).await;
-    assert!(matches!(operating(&handles.cluster).restore(NodeId(2)).await, Err(NotBegun::Refused(_))));
+    assert!(matches!(operating(&handles.cluster).restore(NodeId(2)).await, Err(OperationError::Refused(_))));
     nodes.pop().unwrap().kill().await;
     let handles = nodes[0].handles();
     eventually("node 3 is dead", || !handles.is_alive(NodeId(3))).await;
     let refused = handles.cluster.operations().plan_drain(NodeId(2), false).await;
-    let Err(NotBegun::Quorum(risks)) = refused else { panic!("{refused:?}") };
+    let Err(OperationError::Quorum(risks)) = refused else { panic!("{refused:?}") };
     let at_risk: BTreeSet<&str> = risks.iter().map(|risk| risk.topic.as_str()).collect();
     assert_eq!((risks.len(), at_risk.into_iter().collect::<Vec<_>>()), (10, vec!["__cluster_metadata", "t"]));
 }
@@ -177,7 +180,7 @@ async fn a_node_is_emptied_if_its_replicas_have_another_place() {
         assert_eq!(read_all(&brokers, *partition).await.len(), 1);
     }
     let refused = operating(&handles.cluster).decommission(NodeId(1), false).await;
-    assert!(matches!(&refused, Err(NotBegun::NoPlace(stays)) if !stays.is_empty()), "{refused:?}");
+    assert!(matches!(&refused, Err(OperationError::NoPlace(stays)) if !stays.is_empty()), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,7 +193,7 @@ async fn a_move_waits_for_its_target_to_restart_and_a_paused_move_does_not_start
     let handles = brokers[0];
     let before = nodes_of(handles, "t", 0);
     let refused = operating(&handles.cluster).move_partition("t", PartitionIndex(0), vec![NodeId(1); 2]).await;
-    assert!(matches!(refused, Err(NotBegun::Refused(_))), "{refused:?}");
+    assert!(matches!(refused, Err(OperationError::Refused(_))), "{refused:?}");
 
     join_fourth(&world, &nodes).await.kill().await;
     eventually("its death is known", || brokers.iter().all(|handles| !handles.is_alive(NodeId(4)))).await;
@@ -264,7 +267,7 @@ async fn another_order_makes_another_leader_and_what_has_ended_stays_so() {
     assert_eq!(handles.image().operations[&id].moves[0].to, turned, "an ended operation lists its moves");
     for (verb, to) in [("pause", OperationState::Paused), ("cancel", OperationState::Cancelled)] {
         assert!(
-            matches!(operating(&handles.cluster).steer(id, to).await, Err(NotBegun::Refused(_))),
+            matches!(operating(&handles.cluster).steer(id, to).await, Err(OperationError::Refused(_))),
             "{verb} after the end"
         );
     }
@@ -278,7 +281,7 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_dire
     topic(&brokers, "t", 4, 3).await;
     let handles = nodes[0].handles().clone();
     let against = async |node: u32| match operating(&handles.cluster).remove_node(NodeId(node), true).await {
-        Err(NotBegun::InUse(_, against)) => against.join(", "),
+        Err(OperationError::InUse(_, against)) => against.join(", "),
         other => panic!("{other:?}"),
     };
     let used = against(2).await;
@@ -399,7 +402,7 @@ async fn three_founders_shrink_to_one_node_past_a_dead_node_and_an_exclusive_que
     append(&[&handles], new, "taken").await;
 }
 
-async fn until_ok<T>(attempt: impl AsyncFn() -> Result<T, NotBegun>) -> T {
+async fn until_ok<T>(attempt: impl AsyncFn() -> Result<T, OperationError>) -> T {
     let until = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
     loop {
         match attempt().await {

@@ -40,7 +40,7 @@ async fn every_node_resets_a_group_and_a_dry_run_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_reset_or_deletion_says_why_and_keeps_the_offsets() {
+async fn a_rejected_reset_or_deletion_says_why_and_keeps_the_offsets() {
     let world = World::new(1, 1);
     let nodes = with_records(&world).await;
     let v1 = V1::of(&nodes[0]).await;

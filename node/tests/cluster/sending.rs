@@ -60,7 +60,7 @@ async fn a_keyed_record_lands_in_its_keys_partition_from_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_record_and_a_dry_run_append_nothing() {
+async fn a_rejected_record_and_a_dry_run_append_nothing() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
     ready(node.handles()).await;
@@ -91,7 +91,7 @@ async fn a_refused_record_and_a_dry_run_append_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_reaches_its_queues_unless_it_is_refused_or_a_dry_run() {
+async fn a_message_reaches_its_queues_unless_it_is_rejected_or_a_dry_run() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
     ready(node.handles()).await;

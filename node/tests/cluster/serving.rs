@@ -81,7 +81,7 @@ async fn offsets_times_and_epochs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_are_woken_and_unknown_partitions_refused() {
+async fn readers_are_woken_and_unknown_partitions_rejected() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
     let handles = node.handles().clone();

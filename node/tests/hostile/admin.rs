@@ -147,7 +147,7 @@ async fn large_responses_that_nobody_reads_leave_room_for_probes() {
 }
 
 #[tokio::test]
-async fn json_that_would_multiply_in_memory_is_refused() {
+async fn json_that_would_multiply_in_memory_is_rejected() {
     let _turn = turn().await;
     let node = start().await;
     let list = |name: &str, row: &str, count: usize| format!(r#"{{"{name}": [{}0]}}"#, format!("{row},").repeat(count));
@@ -170,7 +170,7 @@ async fn json_that_would_multiply_in_memory_is_refused() {
 }
 
 #[tokio::test]
-async fn costly_patterns_and_columns_are_refused() {
+async fn costly_patterns_and_columns_are_rejected() {
     let _turn = turn().await;
     let node = start().await;
     let policy = r#"{"name": "p", "pattern": "\\w{200}", "definition": {"max-length": 1}}"#;

@@ -88,7 +88,7 @@ async fn the_measured_killers() {
 }
 
 #[tokio::test]
-async fn a_batch_that_lies_about_its_records_is_refused() {
+async fn a_batch_that_lies_about_its_records_is_rejected() {
     let _turn = turn().await;
     let node = start().await;
     node.topic("t", 1).await;
@@ -209,7 +209,7 @@ async fn random_frames() {
 
 /// An accepted batch stays in memory for tail readers, but must not keep its whole request frame allocated.
 #[tokio::test]
-async fn a_small_accepted_batch_does_not_keep_a_large_refused_one_in_memory() {
+async fn a_small_accepted_batch_does_not_keep_a_large_rejected_one_in_memory() {
     let _turn = turn().await;
     let node = start().await;
     node.topic("t", 1).await;
@@ -240,7 +240,7 @@ async fn half_a_frame_and_gone() {
 }
 
 #[tokio::test]
-async fn an_old_produce_is_refused_in_its_own_words() {
+async fn an_old_produce_is_rejected_in_its_own_words() {
     let _turn = turn().await;
     let node = start().await;
     let mut client = node.client().await;

@@ -2,7 +2,7 @@
 use crate::kafka::admin::{describe, value};
 use crate::support::node::{start, try_config};
 use node::access::Caller;
-use node::cluster::{NotSet, SettingsChange};
+use node::cluster::{MetadataChangeError, SettingsChange};
 use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use wire::kafka::messages::{IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 
@@ -36,7 +36,7 @@ async fn a_config_reads_back_with_its_value_and_source() {
 }
 
 #[tokio::test]
-async fn a_config_that_is_unsafe_to_ignore_is_refused_with_advice() {
+async fn a_config_that_is_unsafe_to_ignore_is_rejected_with_advice() {
     let node = start().await;
     node.topic("t", 1).await;
     let mut client = node.client().await;
@@ -57,7 +57,7 @@ async fn a_config_that_is_unsafe_to_ignore_is_refused_with_advice() {
 }
 
 #[tokio::test]
-async fn a_client_may_set_any_broker_key_but_an_operators_typo_is_refused() {
+async fn a_client_may_set_any_broker_key_but_an_operators_typo_is_rejected() {
     let node = start().await;
     let mut client = node.client().await;
     for key in ["plugin.token", "ssl.key.password", "listener.name.outer.plain.sasl.jaas.config"] {
@@ -66,7 +66,9 @@ async fn a_client_may_set_any_broker_key_but_an_operators_typo_is_refused() {
     }
     assert!(!format!("{:?}", node.handles().image().settings).contains("s3cret"), "secrets are not even stored");
     let typo = SettingsChange { set: [("num.partitons".to_owned(), "1".to_owned())].into(), ..Default::default() };
-    let Err(NotSet::Refused(rejection)) = node.handles().cluster.settings().change(&Caller::owner(), typo).await else {
+    let Err(MetadataChangeError::Refused(rejection)) =
+        node.handles().cluster.settings().change(&Caller::owner(), typo).await
+    else {
         panic!("a typo is taken")
     };
     assert!(rejection.message.ends_with("did you mean num.partitions?"), "{rejection}");

@@ -274,7 +274,7 @@ async fn a_former_epoch_commits_the_partitions_that_the_member_has_held_ever_sin
 }
 
 #[tokio::test]
-async fn a_members_commit_to_no_group_is_refused_by_the_code_of_its_version() {
+async fn a_members_commit_to_no_group_is_rejected_by_the_code_of_its_version() {
     let (_node, _, mut client) = ready().await;
     let request = commit(&Member { epoch: 1, ..Member::named("a") }, 1);
     assert_eq!(commits(&mut client, 8, &request).await, ErrorCode::IllegalGeneration.code());

@@ -430,7 +430,7 @@ async fn bad_requests_have_kafkas_codes() {
 
 /// Together these ids would be more than a coordinator could read after a restart.
 #[tokio::test]
-async fn ids_as_long_as_strings_may_be_are_refused_and_the_groups_start_again() {
+async fn ids_as_long_as_strings_may_be_are_rejected_and_the_groups_start_again() {
     let (node, id) = ready().await;
     let mut client = node.client().await;
     assert_eq!(commits(&mut client, 9, &commit(None, 9, 5, id)).await, 0);

@@ -63,7 +63,7 @@ async fn many_requests_on_one_connection_keep_their_order() {
 }
 
 #[tokio::test]
-async fn a_refused_produce_has_the_error_code_of_its_cause() {
+async fn a_rejected_produce_has_the_error_code_of_its_cause() {
     let node = start().await;
     node.topic("t", 1).await;
     let mut client = node.client().await;

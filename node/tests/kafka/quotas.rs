@@ -84,7 +84,7 @@ fn shown(entry: &describe_client_quotas::EntryData) -> String {
 }
 
 #[tokio::test]
-async fn quotas_are_set_listed_and_refused_as_in_kafka() {
+async fn quotas_are_set_listed_and_rejected_as_in_kafka() {
     let node = start().await;
     let mut client = node.client().await;
     for line in include_str!("quotas.txt").lines().filter(|line| !line.starts_with('#')) {

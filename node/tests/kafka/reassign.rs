@@ -60,7 +60,7 @@ async fn replicas_go_and_come_back_as_kafkas_tools_ask() {
 }
 
 #[tokio::test]
-async fn an_invalid_reassignment_is_refused_with_kafkas_error_code() {
+async fn an_invalid_reassignment_is_rejected_with_kafkas_error_code() {
     let nodes = start_three().await;
     nodes[0].topic("t", 2).await;
     let mut client = nodes[0].client().await;
@@ -88,7 +88,7 @@ async fn an_invalid_reassignment_is_refused_with_kafkas_error_code() {
 }
 
 #[tokio::test]
-async fn a_higher_replication_factor_is_refused_if_the_replicas_do_not_fit() {
+async fn a_higher_replication_factor_is_rejected_if_the_replicas_do_not_fit() {
     let nodes = start_three().await;
     nodes[0].topic("t", 1).await;
     let mut client = nodes[0].client().await;

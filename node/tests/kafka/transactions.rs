@@ -231,7 +231,7 @@ async fn a_new_producer_aborts_and_fences_the_old_one() {
 }
 
 #[tokio::test]
-async fn a_refused_request_has_kafkas_code_and_adds_nothing() {
+async fn a_rejected_request_has_kafkas_code_and_adds_nothing() {
     let nodes = ready().await;
     let mut producer = Producer::start(&nodes, "tx", 4).await;
     let init = producer.init_request();

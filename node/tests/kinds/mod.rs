@@ -67,7 +67,7 @@ async fn only_the_connection_that_takes_a_stream_for_a_queue_must_say_where_it_s
 
     for (name, default_type) in [("jobs", None), ("orders", None), ("jobs", Some("stream"))] {
         let metadata = VhostMetadata { default_queue_type: default_type.map(str::to_owned), ..Default::default() };
-        node.handles().queues.topology().describe_vhost(&Caller::owner(), "/", metadata).await.unwrap();
+        node.handles().queues.topology().put_vhost(&Caller::owner(), "/", metadata).await.unwrap();
         let mut worker = Frames::channel(&node).await;
         worker.declare(name, Table::default()).await;
         // The second rejection is on a channel that has declared nothing.

@@ -97,7 +97,7 @@ async fn a_message_is_announced_after_its_last_delivery_without_a_further_pull()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_pause_is_refused_for_its_storage_level() {
+async fn only_a_pause_is_rejected_for_its_storage_level() {
     let (_node, mut client) = start_with_jobs(1).await;
     put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}));
     let pause = json!({"pause_until": "2999-01-01T00:00:00Z"});
@@ -222,7 +222,7 @@ async fn a_wildcard_does_not_bind_a_push_consumer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_pull_is_not_told_what_is_pending() {
+async fn a_rejected_pull_is_not_told_what_is_pending() {
     let (_node, mut client) = start_with_jobs(0).await;
     put_consumer(&mut client, "crew", json!({"max_batch": 2}));
     for (request, status, tells) in [

@@ -19,7 +19,7 @@ fn error_code(client: &mut Nats, name: &str, config: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_or_a_backoff_without_effect_is_refused() {
+async fn a_filter_or_a_backoff_without_effect_is_rejected() {
     let (_node, mut client) = start_with_jobs(0).await;
     let sound = json!({"filter_subjects": ["*.1", "jobs.*"], "backoff": [1_000_000, 2_000_000], "max_deliver": 2});
     put_consumer(&mut client, "crew", sound);

@@ -6,7 +6,7 @@ use model::controller::security::{ANY, Acl, Asker, Authorization, Grant, Kind, R
 use model::controller::topology::{Arguments, ExchangeSpec, QueueSpec, topic_name};
 use model::exchange::{Binding, Destination};
 use node::access::{Caller, Principal, Read};
-use node::cluster::{FeatureChange, NotSecured};
+use node::cluster::{FeatureChange, SecurityError};
 use node::monitor::Finding;
 use node::platform::formats::Formats;
 use node::queues::TopologyFailure;
@@ -29,7 +29,7 @@ async fn closed(formats: Formats) -> Node {
     node
 }
 
-async fn close(node: &Node) -> Result<(), NotSecured> {
+async fn close(node: &Node) -> Result<(), SecurityError> {
     node.handles().cluster.security().set_authorization(&Caller::owner(), Authorization::Closed, false).await.map(drop)
 }
 
@@ -68,7 +68,7 @@ async fn a_grant_alone_is_served_and_listed_until_the_finalized_cluster_is_close
 
     // A rejection of a cluster that is closed does not stand in the way.
     assert!(node.handles().access.authorize(&bob(&node), Read, Resource::topic("salaries")).is_err());
-    let Err(NotSecured::WouldForbid(causes)) = close(&node).await else { panic!("the cluster has shut Bob out") };
+    let Err(SecurityError::WouldForbid(causes)) = close(&node).await else { panic!("the cluster has shut Bob out") };
     assert_eq!(causes, ["bob may not read topic 'ledger:eu'"]);
 
     let reading = acl(Operation::Read, Kind::Topic, KEY);

@@ -265,7 +265,7 @@ fn security() {
 }
 
 #[test]
-fn a_snapshot_with_an_unknown_section_is_refused() {
+fn a_snapshot_with_an_unknown_section_is_rejected() {
     let image = at_level4(Sections::default()).snapshot();
     let newer = (&image, image.annotations.as_ref().unwrap(), Named(BTreeMap::from([("later", 1)])));
 

@@ -9,7 +9,7 @@ use model::controller::security::{
     self, ANY, Acl, Authorization, Grant, Kind, Operation, SecurityChange, USER_TYPE, UserChange,
 };
 use model::controller::topology::DEFAULT_VHOST;
-use node_cluster::NotSecured;
+use node_cluster::SecurityError;
 use node_cluster::access::{Caller, passwords};
 use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
@@ -105,7 +105,7 @@ async fn set(
     number: usize,
     has_key: bool,
     keys: Arc<OnceCell<security::Password>>,
-) -> Result<(), NotSecured> {
+) -> Result<(), SecurityError> {
     use SecurityChange::*;
     let (name, text) = (Password::TENANT.name(), Password::TENANT.text());
     let password = Some(keys.get_or_try_init(|| passwords::keys_of(&text)).await?.clone());

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_old_refused_and_invented_commits_are_seen() {
+    fn lost_old_rejected_and_invented_commits_are_seen() {
         assert_eq!(violations(Outcome::Done, Some((8, 1))), 0);
         assert_eq!(violations(Outcome::Done, Some((5, 0))), 1, "an older one");
         assert_eq!(violations(Outcome::Done, None), 1);

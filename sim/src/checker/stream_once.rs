@@ -47,7 +47,7 @@ mod tests {
     use crate::history::clocks::Reading;
 
     #[test]
-    fn doubled_lost_and_refused_entries_are_seen() {
+    fn doubled_lost_and_rejected_entries_are_seen() {
         let mut history = stream(4);
         history.streams.dead = vec![3];
         assert!(check(&history).is_empty());

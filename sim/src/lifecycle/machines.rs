@@ -10,7 +10,7 @@ use super::checker::impostors_rejected::{self, Impostor};
 use super::checker::intact_serves;
 use super::shared::SharedWorld;
 use super::tuning::{CUT_LINK_TIME, NODE_DEAD_AFTER, OBSERVATION_TIME, OLD_COPY_WRITES, STEP_TIMEOUT};
-use super::world::{Directory, StartOptions, World};
+use super::world::{DataDirectory, StartOptions, World};
 use super::{rules, workload};
 use crate::disk;
 
@@ -143,7 +143,7 @@ pub fn is_superseded(world: &World, host: u32) -> bool {
 
 /// Discards the host's directory. The node starts again with an empty one, unless it was removed from the cluster.
 pub fn discard(world: &mut World, host: u32) {
-    let Some(Directory { node, .. }) = world.detach(host) else { return };
+    let Some(DataDirectory { node, .. }) = world.detach(host) else { return };
     world.tell(format!("the operator discards the directory of node {node} on host {host}"));
     if world.lost_nodes().contains(&node) {
         world.start_empty(host, node);
@@ -173,12 +173,12 @@ pub async fn wrong_address(world: &SharedWorld, node: u32, host: u32, owner: u32
 }
 
 /// A copy of the host's directory, as a snapshot of its volume makes it.
-fn snapshot(world: &mut World, host: u32) -> Option<Directory> {
+fn snapshot(world: &mut World, host: u32) -> Option<DataDirectory> {
     let seed = world.rng.random();
     let original = world.directory(host)?;
     let node = original.node;
     let copy = original.disk.copy(seed);
-    Some(Directory { is_impostor: true, ..Directory::new(disk::with_latency(copy, &mut world.rng), node) })
+    Some(DataDirectory { is_impostor: true, ..DataDirectory::new(disk::with_latency(copy, &mut world.rng), node) })
 }
 
 /// The clone of an idle node is not behind its original, so only the original's response reveals it.
@@ -210,12 +210,12 @@ pub async fn clone_behind_cut_link(world: &SharedWorld, original: u32, host: u32
 }
 
 pub async fn duplicate_id(world: &SharedWorld, node: u32, host: u32) -> bool {
-    let duplicate = Directory { is_impostor: true, ..world.with(|world| world.empty_directory(host, node)) };
+    let duplicate = DataDirectory { is_impostor: true, ..world.with(|world| world.empty_directory(host, node)) };
     run_beside_original(world, host, duplicate, "it has the id of a running node").await;
     true
 }
 
-async fn run_beside_original(world: &SharedWorld, host: u32, directory: Directory, reason: &'static str) {
+async fn run_beside_original(world: &SharedWorld, host: u32, directory: DataDirectory, reason: &'static str) {
     let impostor = world.with(|world| Impostor::new(world, &directory, reason));
     world.with(|world| {
         world.start_on(host, directory, StartOptions { excuse: Some(reason), ..StartOptions::default() })

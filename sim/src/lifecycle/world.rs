@@ -32,7 +32,7 @@ use crate::report::HOST_FAILED;
 use crate::world::{OVERRULED, build};
 use crate::{disk, panics};
 
-pub struct Directory {
+pub struct DataDirectory {
     pub disk: SimDisk,
     pub node: u32,
     /// A clone, an old copy, or an empty directory with the id of a running node.
@@ -57,7 +57,7 @@ pub struct Run {
 
 pub struct Host {
     pub machine: Machine,
-    pub directory: Option<Directory>,
+    pub directory: Option<DataDirectory>,
     pub run: Option<Run>,
     /// The index of the act that works on this host. Other acts wait for it.
     pub claimed_by: Option<usize>,
@@ -120,7 +120,7 @@ pub struct World {
     pub recovery: RecoveryProgress,
 }
 
-impl Directory {
+impl DataDirectory {
     pub fn new(disk: SimDisk, node: u32) -> Self {
         Self { disk, node, is_impostor: false, store: None, was_registered: false, was_ready: false }
     }
@@ -197,7 +197,7 @@ impl World {
         &mut self.hosts[host as usize - 1]
     }
 
-    pub fn directory(&self, host: u32) -> Option<&Directory> {
+    pub fn directory(&self, host: u32) -> Option<&DataDirectory> {
         self.host(host).directory.as_ref()
     }
 
@@ -212,7 +212,7 @@ impl World {
     }
 
     /// The hosts with their directories, except for impostors.
-    pub fn members(&self) -> impl Iterator<Item = (u32, &Directory)> {
+    pub fn members(&self) -> impl Iterator<Item = (u32, &DataDirectory)> {
         let installed = self.hosts.iter().filter_map(|host| Some((host.machine.host, host.directory.as_ref()?)));
         installed.filter(|(_, directory)| !directory.is_impostor)
     }
@@ -263,10 +263,10 @@ impl World {
     }
 
     /// An empty directory on a disk of the host's size.
-    pub fn empty_directory(&mut self, host: u32, node: u32) -> Directory {
+    pub fn empty_directory(&mut self, host: u32, node: u32) -> DataDirectory {
         let disk = disk::with_latency(SimDisk::new(self.rng.random()), &mut self.rng);
         disk.set_free(self.initial_free_bytes(host));
-        Directory::new(disk, node)
+        DataDirectory::new(disk, node)
     }
 
     pub fn initial_free_bytes(&self, host: u32) -> u64 {
@@ -274,13 +274,13 @@ impl World {
     }
 
     /// Kills the host's process, and takes its directory away.
-    pub fn detach(&mut self, host: u32) -> Option<Directory> {
+    pub fn detach(&mut self, host: u32) -> Option<DataDirectory> {
         self.kill(host);
         self.host_mut(host).directory.take()
     }
 
     /// Starts the host on `directory` instead of its previous one.
-    pub fn start_on(&mut self, host: u32, directory: Directory, options: StartOptions) {
+    pub fn start_on(&mut self, host: u32, directory: DataDirectory, options: StartOptions) {
         self.kill(host);
         self.host_mut(host).directory = Some(directory);
         self.start(host, options);

@@ -266,11 +266,11 @@ mod tests {
     use crate::plan::HEAL_MS;
 
     #[test]
-    fn every_bug_has_a_recipe_that_keeps_the_law_and_heals_in_time() {
+    fn every_bug_has_a_recipe_that_keeps_the_rules_and_heals_in_time() {
         for &bug in Bug::ALL {
             for attempts in 0..20 {
                 let schedule = candidate(bug, attempts).schedule;
-                assert_eq!(nemesis::law::check(&schedule), Ok(()), "{bug:?}");
+                assert_eq!(nemesis::rules::check(&schedule), Ok(()), "{bug:?}");
                 let heal_time = Duration::from_millis(schedule.setup.heal_ms.unwrap_or(HEAL_MS));
                 assert!(schedule.setup.lifecycle.is_some() || schedule.healed() <= heal_time, "{bug:?}");
             }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::kept::KeptRun;
 use super::recipe;
-use crate::nemesis::law;
+use crate::nemesis::rules;
 use crate::report::Report;
 use crate::schedule::Schedule;
 use crate::trial::Trial;
@@ -123,8 +123,8 @@ impl Search {
             let acts = if keeps_earlier { earlier } else { later };
             let fewer = Schedule { setup: best.setup.clone(), acts: acts.to_vec() };
 
-            let is_lawful = law::check(&fewer).is_ok();
-            if is_lawful && finding(run, &fewer).await.is_some_and(|again| again.promise() == report.promise()) {
+            let is_valid = rules::check(&fewer).is_ok();
+            if is_valid && finding(run, &fewer).await.is_some_and(|again| again.promise() == report.promise()) {
                 best = fewer;
                 keeps_earlier = true;
             } else if keeps_earlier {

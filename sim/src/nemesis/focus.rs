@@ -1,5 +1,5 @@
 //! Draws a short, dense schedule from a few named scenarios, for the search for a planted bug.
-//! The caller chooses scenarios that together satisfy the rules for schedules (`law.rs`).
+//! The caller chooses scenarios that together satisfy the rules for schedules (`rules.rs`).
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;

@@ -20,7 +20,7 @@ use super::produce::{PRODUCE_VERSION, outcome, request};
 use super::queues::client::{Connection, short};
 use super::{PAUSE, SharedHistory, now, probes};
 use crate::history::Partition;
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{GRACE, NODES, heal_time};
 
 /// The queue that has the quota.
@@ -39,7 +39,7 @@ const QUOTA_DELAY: Duration = Duration::from_secs(3);
 const PRODUCER_ID: i64 = 7;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub async fn run(calls: RoomCalls, history: SharedHistory) {
+pub async fn run(calls: ServiceCalls, history: SharedHistory) {
     // An upgrade may not be finalized by then.
     if timeout(heal_time().saturating_sub(now()), set_quota(&calls, Some(BODIES_MAX * BODY_BYTES))).await.is_err() {
         return;
@@ -53,7 +53,7 @@ pub async fn run(calls: RoomCalls, history: SharedHistory) {
     }
 }
 
-async fn set_quota(calls: &RoomCalls, bytes: Option<usize>) {
+async fn set_quota(calls: &ServiceCalls, bytes: Option<usize>) {
     while !calls.succeeds(move |handles| propose(handles, bytes).boxed()).await {
         sleep(5 * PAUSE).await;
     }
@@ -79,7 +79,7 @@ async fn publish_without_confirms(history: &SharedHistory) {
     }
 }
 
-async fn fill_and_probe(calls: &RoomCalls, history: &SharedHistory) {
+async fn fill_and_probe(calls: &ServiceCalls, history: &SharedHistory) {
     for (number, node) in turns(2) {
         if matches!(is_confirmed(node, CAPPED, number).await, Ok(true)) {
             history.borrow_mut().streams.quotas.disk.accepted.insert(number);
@@ -93,7 +93,7 @@ async fn fill_and_probe(calls: &RoomCalls, history: &SharedHistory) {
 }
 
 /// Plays a distant idempotent producer, whose second batch is already on its way when the quota rejects the first.
-async fn remove_quota_between_batches(calls: &RoomCalls, history: &SharedHistory) {
+async fn remove_quota_between_batches(calls: &ServiceCalls, history: &SharedHistory) {
     let mut client = Client::new(NODES, 0);
     let first = produce(&mut client, 0).await;
     set_quota(calls, None).await;

@@ -34,7 +34,7 @@ use super::read::{FETCH_VERSION, fetch_request, fetched_partition};
 use super::trim::DELETE_RECORDS_VERSION;
 use super::{SharedHistory, admin, now, subjects};
 use crate::history::Partition;
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{BEGIN_MS, GRACE, NODES, heal_time};
 
 const TOPIC: Partition = Partition { topic: "mirrored-topic", index: 0 };
@@ -47,7 +47,7 @@ const STEP_OFFSETS: i64 = 12;
 /// Enough to fill a segment, which retention would delete.
 const CLIENT_WRITES: usize = 3;
 
-pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
+pub async fn run(seed: u64, calls: ServiceCalls, history: SharedHistory) {
     let migrator = Migrator::new(seed, calls);
     // An upgrade may never be finalized, as when a node is lost.
     if timeout((heal_time() + GRACE).saturating_sub(now()), Box::pin(create_logs(&migrator))).await.is_err() {

@@ -18,7 +18,7 @@ const PAUSE_MS: std::ops::Range<u64> = 20..100;
 
 /// What a monitor asks for.
 #[derive(Clone, Copy)]
-pub enum Question {
+pub enum Query {
     /// ListOffsets, which the leader confirms with a quorum.
     Ends,
     /// OffsetForLeaderEpoch, which the leader answers alone.
@@ -26,20 +26,13 @@ pub enum Question {
 }
 
 /// Polls `node` until `until`. The timeout is short, so that a paused node finds a recent request when it resumes.
-pub async fn run(
-    question: Question,
-    node: u32,
-    nodes: u32,
-    history: SharedHistory,
-    mut rng: SmallRng,
-    until: Duration,
-) {
+pub async fn run(question: Query, node: u32, nodes: u32, history: SharedHistory, mut rng: SmallRng, until: Duration) {
     let mut monitor = Monitor { node, client: Client::impatient(nodes, node), history };
     while now() < until {
         // An error means that the node is down or cut off; the next round tries again.
         let _unheard = match question {
-            Question::Ends => monitor.ask_ends().await,
-            Question::Epochs => monitor.ask_epochs().await,
+            Query::Ends => monitor.ask_ends().await,
+            Query::Epochs => monitor.ask_epochs().await,
         };
         tokio::time::sleep(Duration::from_millis(rng.random_range(PAUSE_MS))).await;
     }

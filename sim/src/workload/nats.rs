@@ -24,7 +24,7 @@ use super::streams::channels;
 use super::{SharedHistory, admin, now, subjects};
 use crate::checker::{nats_flows, nats_limits, nats_unsent};
 use crate::history::nats::{ARCHIVE, CHORES, CONSUMERS, Consumer, LIMITED_CONSUMERS, PARCELS, TICKETS};
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{GRACE, NODES, heal_time};
 use client::Client;
 
@@ -39,12 +39,12 @@ fn writing_end() -> Duration {
     heal_time() + GRACE
 }
 
-pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
+pub async fn run(seed: u64, calls: ServiceCalls, history: SharedHistory) {
     history.borrow_mut().nats.is_played = true;
     let _judged_by_the_checkers = timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, calls, history))).await;
 }
 
-async fn play(seed: u64, calls: RoomCalls, history: SharedHistory) {
+async fn play(seed: u64, calls: ServiceCalls, history: SharedHistory) {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x4A75);
     let revisions_kept = rng.random_range(1..=2);
     let mut client = || Client::new(history.clone(), SmallRng::seed_from_u64(rng.random()));
@@ -115,7 +115,7 @@ fn creation(Consumer { stream, name, key }: Consumer) -> (String, Value) {
     (format!("CONSUMER.CREATE.{stream}.{name}"), json!({"config": config}))
 }
 
-async fn search(mut client: Client, calls: RoomCalls) {
+async fn search(mut client: Client, calls: ServiceCalls) {
     for stream in [ARCHIVE, CHORES, bucket::STREAM, PARCELS].into_iter().cycle() {
         client.pause(300..700).await;
         subjects::compare(&calls, &client.history, stream, &mut client.rng).await;

@@ -20,7 +20,7 @@ use super::queues::client::{Connection, short};
 use super::streams::client::Client;
 use super::{PAUSE, SharedHistory, now, probes};
 use crate::history::quotas::{BODIES_PER_SECOND, BODY_BYTES, Direction, METERED};
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{NODES, heal_time};
 
 const STREAM: &str = "metered-stream";
@@ -48,7 +48,7 @@ struct Greedy {
     unread: BTreeSet<usize>,
 }
 
-pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
+pub async fn run(seed: u64, calls: ServiceCalls, history: SharedHistory) {
     // An upgrade may not be finalized until then.
     if timeout(heal_time().saturating_sub(now()), set_quota(&calls)).await.is_err() {
         return;
@@ -68,7 +68,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     join_all(clients).await;
 }
 
-async fn set_quota(calls: &RoomCalls) {
+async fn set_quota(calls: &ServiceCalls) {
     while !calls.succeeds(|handles| propose(handles).boxed()).await {
         sleep(5 * PAUSE).await;
     }

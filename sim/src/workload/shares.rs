@@ -24,7 +24,7 @@ use super::transactions::session::new_client;
 use super::{SharedHistory, admin, now};
 use crate::checker::shares_drain;
 use crate::history::shares::{DELIVERY_LIMIT, LOCK_TIMEOUT, Log};
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{NODES, PHOTOS, RESIZERS, SPOILED, VISITORS, heal_time};
 use member::Member;
 use membership::Membership;
@@ -50,7 +50,7 @@ pub fn reads_committed(seed: u64) -> bool {
     seed % 4 < 2
 }
 
-pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
+pub async fn run(seed: u64, calls: ServiceCalls, history: SharedHistory) {
     let configs = [("retention.ms", "-1".to_owned()), ("segment.bytes", "4096".to_owned())];
     for topic in [PHOTOS, SPOILED] {
         admin::create(NODES, topic.name, topic.partitions, &configs).await;
@@ -69,7 +69,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     }
 }
 
-async fn play(writers: JoinSet<()>, calls: RoomCalls, history: SharedHistory, mut rng: SmallRng) {
+async fn play(writers: JoinSet<()>, calls: ServiceCalls, history: SharedHistory, mut rng: SmallRng) {
     history.borrow_mut().groups.share_groups.is_played = true;
     reach(&history, "the share groups have their configs", Box::pin(configure(&history))).await;
     history.borrow_mut().tell(now(), "share groups begin");
@@ -117,7 +117,7 @@ async fn reach(history: &SharedHistory, goal: &'static str, work: impl Future<Ou
     history.borrow_mut().groups.share_groups.awaited.remove(goal);
 }
 
-async fn drain(writers: JoinSet<()>, calls: &RoomCalls, history: &SharedHistory) {
+async fn drain(writers: JoinSet<()>, calls: &ServiceCalls, history: &SharedHistory) {
     writers.join_all().await;
     let is_idle: CursorTest = |found| {
         let figures = found.and_then(|detail| detail.cursor.figures.as_ref());
@@ -142,7 +142,7 @@ async fn drain(writers: JoinSet<()>, calls: &RoomCalls, history: &SharedHistory)
 
 /// Makes and deletes the second group again and again. Its last life begins after healing, and lasts until it has got
 /// the first committed record, which the earlier ones have finished.
-async fn visit(calls: &RoomCalls, history: &SharedHistory, mut rng: SmallRng) {
+async fn visit(calls: &ServiceCalls, history: &SharedHistory, mut rng: SmallRng) {
     for life in 0.. {
         let is_last = now() >= heal_time();
         history.borrow_mut().groups.share_groups.visitors = Log::default();
@@ -178,7 +178,7 @@ fn has_begun_anew(history: &SharedHistory) -> bool {
 }
 
 /// Whether the leader of each partition answers, and the group's cursor there, if any, is as wanted.
-async fn cursors_are(calls: &RoomCalls, group: &'static str, is_wanted: CursorTest) -> bool {
+async fn cursors_are(calls: &ServiceCalls, group: &'static str, is_wanted: CursorTest) -> bool {
     calls.succeeds(move |handles| look(handles, group, is_wanted).boxed()).await
 }
 

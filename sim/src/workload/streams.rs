@@ -26,7 +26,7 @@ use tokio::time::timeout;
 use super::{SharedHistory, admin, now, probes};
 use crate::checker::streams_drain;
 use crate::history::streams::{KEYED, LIMITED};
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{GRACE, NODES, heal_time};
 use client::{Client, LogOf};
 
@@ -62,7 +62,7 @@ fn writing_end() -> Duration {
     heal_time() + GRACE
 }
 
-pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
+pub async fn run(seed: u64, calls: ServiceCalls, history: SharedHistory) {
     let limit = limit_of(seed);
     history.borrow_mut().streams.stream.spared = (limit != Limit::None).then_some(SPARED);
     history.borrow_mut().streams.is_played = true;
@@ -70,7 +70,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
         timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, limit, calls, history))).await;
 }
 
-async fn play(seed: u64, limit: Limit, calls: RoomCalls, history: SharedHistory) {
+async fn play(seed: u64, limit: Limit, calls: ServiceCalls, history: SharedHistory) {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x57E4);
     let of_queue = SmallRng::seed_from_u64(rng.random());
     let mut client = || Client::new(history.clone(), SmallRng::seed_from_u64(rng.random()));
@@ -101,7 +101,7 @@ async fn play(seed: u64, limit: Limit, calls: RoomCalls, history: SharedHistory)
 }
 
 /// Returns false if the upgrade is never finalized, as when a node is lost before it.
-async fn prepare(mut client: Client, limit: Limit, calls: &RoomCalls) -> bool {
+async fn prepare(mut client: Client, limit: Limit, calls: &ServiceCalls) -> bool {
     admin::create(NODES, DEAD_LETTERS, 1, &[("retention.ms", "-1".to_owned())]).await;
     for group in [LIMITED, KEYED, "abandoned"] {
         if !client.create_group(STREAM, group).await {

@@ -13,7 +13,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::{SharedHistory, now};
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 
 /// The pages of a search end inside the stretches of the index.
 const FOUND_MAX: usize = 20;
@@ -27,7 +27,7 @@ struct Search {
 }
 
 /// Compares one search with two scans.
-pub async fn compare(calls: &RoomCalls, history: &SharedHistory, stream: &str, rng: &mut SmallRng) {
+pub async fn compare(calls: &ServiceCalls, history: &SharedHistory, stream: &str, rng: &mut SmallRng) {
     let search = Search { is_wide: rng.random(), backwards: rng.random() };
     let difference = Arc::new(OnceLock::new());
     let (name, noted) = (stream.to_owned(), difference.clone());

@@ -24,7 +24,7 @@ use super::read::{FETCH_VERSION, fetch_request, fetched_partition};
 use super::{PAUSE, SharedHistory, now};
 use crate::history::Partition;
 use crate::history::permissions::{Act, Decision};
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{GUARDED, GUARDED_KEY, MACHINES, NODES, Password, workload_end};
 
 /// Between two requests of one client.
@@ -32,7 +32,7 @@ const PAUSE_MS: std::ops::Range<u64> = 100..400;
 const PARTITION: Partition = Partition { topic: GUARDED, index: 0 };
 
 /// Makes the Redis stream.
-pub async fn create_key(calls: &RoomCalls, history: &SharedHistory) {
+pub async fn create_key(calls: &ServiceCalls, history: &SharedHistory) {
     let create = |handles: NodeHandles| {
         async move { handles.queues.streams().create(&Caller::owner(), GUARDED_KEY).await.is_ok() }.boxed()
     };

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::{SharedHistory, admin, now};
 use crate::checker::transaction_whole;
 use crate::history::transactions::{Reader, Record};
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{BALANCES, GRACE, NODES, ORDERS, RECEIPTS, SHIPMENTS, TRANSACTION_TOPICS, heal_time};
 use consumer::Consumer;
 pub use producer::Ending;
@@ -37,7 +37,7 @@ pub fn favourite_of(seed: u64) -> Ending {
     [Ending::Commit, Ending::Abort, Ending::HeldBatches, Ending::Fenced][(seed % 4) as usize]
 }
 
-pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
+pub async fn run(seed: u64, calls: ServiceCalls, history: SharedHistory) {
     for topic in TRANSACTION_TOPICS {
         let mut configs = vec![("retention.ms", "-1".to_owned()), ("segment.bytes", "4096".to_owned())];
         if topic == BALANCES {

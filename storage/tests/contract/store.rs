@@ -182,7 +182,7 @@ async fn below_waits_for_the_queue_to_drain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_append_that_does_not_fit_is_refused_alone() {
+async fn an_append_that_does_not_fit_is_rejected_alone() {
     let disk = SimDisk::new(1);
     let (writer, reader) = start(&disk, 0);
     append(&writer, GROUP, entries(5..=6, 1, 20)).await.unwrap();

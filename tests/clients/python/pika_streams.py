@@ -112,7 +112,7 @@ def off() -> None:
 
 
 def made_by_redis() -> None:
-    """The test has added one entry through the Redis door, while the switch is off."""
+    """The test has added one entry through the Redis listener, while the switch is off."""
     publish(declare("by-redis"), "by-redis", range(1, 3))
     reads("a stream of Redis", reader("by-redis"), range(3))
 

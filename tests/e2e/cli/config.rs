@@ -121,7 +121,7 @@ fn a_listener_that_some_nodes_lack_is_named() {
 }
 
 #[test]
-fn a_variable_in_latin_1_is_refused_only_if_it_is_a_setting() {
+fn a_variable_in_latin_1_is_rejected_only_if_it_is_a_setting() {
     let with = |name: &str| {
         let mut server = Command::new(harness::binary());
         server.args(["server", "--print-config"]).env(name, OsStr::from_bytes(b"K\xf6ln"));

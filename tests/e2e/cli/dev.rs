@@ -107,7 +107,7 @@ fn each_node_takes_the_next_port_of_an_extra_listener_and_tools_show_it() {
 }
 
 #[test]
-fn every_restored_node_is_started_or_the_start_is_refused() {
+fn every_restored_node_is_started_or_the_start_is_rejected() {
     let directory = tempfile::tempdir().expect("a folder");
     let path = |name: &str| directory.path().join(name).display().to_string();
     let source = Cluster::start(Options { nodes: 1, ..Options::default() });

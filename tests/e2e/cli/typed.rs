@@ -3,7 +3,7 @@
 use crate::shell::Shell;
 
 #[test]
-fn a_slip_is_refused_and_what_is_understood_is_said() {
+fn a_slip_is_rejected_and_what_is_understood_is_said() {
     let sh = Shell::start(1);
     sh.says("flotilla queue create jobs -a x-message-ttl=1h30m -a x-max-length-bytes=10MB", "(1 hour 30 minutes)");
     sh.says("flotilla queue list", "x-max-length-bytes=10000000 x-message-ttl=5400000");

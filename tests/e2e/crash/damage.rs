@@ -76,7 +76,7 @@ fn damaged_files_are_found_and_nothing_wrong_is_served() {
 /// A node on an old copy could vote twice, and lacks entries that it has acknowledged.
 #[test]
 #[ignore = "test-all: slow"]
-fn an_old_copy_of_a_directory_is_refused_and_marked() {
+fn an_old_copy_of_a_directory_is_rejected_and_marked() {
     let _turn = turn();
     let mut world = World::start(2);
     let id = 2;

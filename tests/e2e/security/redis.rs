@@ -90,7 +90,7 @@ fn the_redis_port_obeys_the_switches_for_logins_and_tls() {
 }
 
 #[test]
-fn a_revocation_or_an_operator_ends_blocked_reads_and_queued_commands_are_refused() {
+fn a_revocation_or_an_operator_ends_blocked_reads_and_queued_commands_are_rejected() {
     let site = site(&[]);
     site.add_user("ann", "none");
     site.add_user("bob", "admin");

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_are_refused_before_the_bytes_come() {
+    fn lengths_are_rejected_before_the_bytes_come() {
         for (length, key, ok) in [
             (-1, 0i16, false),
             (i32::MIN, 0, false),

@@ -29,7 +29,7 @@ fn an_operation_is_read_once_it_is_whole() {
 }
 
 #[test]
-fn malformed_and_oversized_operations_are_refused() {
+fn malformed_and_oversized_operations_are_rejected() {
     for (name, bytes, error) in [
         ("http", "GET / HTTP/1.1\r\n", Error::Unknown),
         ("long", "PUB a 18446744073709551615\r\n", Error::LongPayload),

@@ -47,7 +47,7 @@ fn requests_are_the_same_however_their_bytes_are_cut() {
 }
 
 #[test]
-fn malformed_and_oversized_requests_are_refused_before_their_bytes_come() {
+fn malformed_and_oversized_requests_are_rejected_before_their_bytes_come() {
     for (name, bytes, error) in [
         ("count", "*x\r\n", Error::Count),
         ("endless-count", "*11111111111111111111111111", Error::Count),

@@ -38,7 +38,7 @@ fn the_exchange_of_the_rfc_has_its_proofs() {
 }
 
 #[test]
-fn another_password_nonce_or_header_is_refused() {
+fn another_password_nonce_or_header_is_rejected() {
     for hash in [Hash::Sha256, Hash::Sha512] {
         let client = Client::new("a,b=c", "mine");
         let (challenge, keys) = (challenge(&client), keys(hash));
@@ -56,7 +56,7 @@ fn another_password_nonce_or_header_is_refused() {
 }
 
 #[test]
-fn a_greeting_that_asks_for_more_than_a_login_is_refused() {
+fn a_greeting_that_asks_for_more_than_a_login_is_rejected() {
     for (seed, greeting, error) in [
         ("token", "n,,n=ann,r=1,tokenauth=true", Some(Error::Unsupported)),
         ("binding", "p=tls-unique,,n=ann,r=1", Some(Error::Unsupported)),

@@ -118,7 +118,7 @@ fn a_node_is_drained_or_leaves_until_it_is_restored() {
 }
 
 #[test]
-fn draining_the_last_node_that_can_lead_a_partition_is_refused() {
+fn draining_the_last_node_that_can_lead_a_partition_is_rejected() {
     let mut world = World::new();
     let placed = world.0.image().topic("t").unwrap().partitions[0].nodes();
     world.start(1, OperationKind::Drain(placed[0])).unwrap();

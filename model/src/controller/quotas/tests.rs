@@ -19,7 +19,7 @@ fn address(ip: &str) -> QuotaEntity {
 }
 
 #[test]
-fn bad_entities_keys_and_values_are_refused() {
+fn bad_entities_keys_and_values_are_rejected() {
     let ann = QuotaEntity::of_user("ann");
     let values = [0.0, -1.0, 1.5, 1e19, f64::NAN, f64::INFINITY];
     let mut refused = values.map(|value| change(&ann, "producer_byte_rate", value)).to_vec();

@@ -99,7 +99,7 @@ proptest! {
 }
 
 #[test]
-fn an_acl_that_could_never_match_is_refused() {
+fn an_acl_that_could_never_match_is_rejected() {
     for bad in [
         acl(""),
         acl(&"n".repeat(256)),

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_refused_below_level_4() {
+    fn order_is_rejected_below_level_4() {
         let new = NewQueue { name: "jobs".to_owned(), spec: spec("key"), topic: TopicId([1; 16]), server_named: false };
         let change = TopologyChange::DeclareQueue(new);
         let rejection = ControllerMachine::new().image().check_order(DEFAULT_VHOST, &change).unwrap_err();

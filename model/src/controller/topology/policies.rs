@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_no_policy_can_set_is_refused_by_name() {
+    fn a_key_that_no_policy_can_set_is_rejected_by_name() {
         let refused = |name: &str, value| policy(&[(name, value)]).unwrap_err();
         assert_eq!(
             refused("max-priority", ArgValue::Int(3)),

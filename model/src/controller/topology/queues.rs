@@ -267,7 +267,7 @@ pub(in crate::controller) fn forget_queue_of(image: &mut Image, topic: TopicId) 
 }
 
 /// Deletes the exclusive queues of the connections on `node`, except those of the process with the boot id `but`.
-pub(super) fn drop_owned(
+pub(super) fn delete_exclusive_queues(
     image: &mut Image,
     vhost: &str,
     node: NodeId,
@@ -284,7 +284,7 @@ pub(super) fn drop_owned(
 }
 
 /// Rejects new partitions for the topic of a queue, because a queue always has exactly one partition.
-pub(in crate::controller) fn reject_growth(image: &Image, topic: &Topic) -> Result<(), Error> {
+pub(in crate::controller) fn reject_if_queue(image: &Image, topic: &Topic) -> Result<(), Error> {
     match image.queue_of_topic(topic.id) {
         Some(queue) => {
             let message = format!("Topic '{}' belongs to queue '{}', which has one partition.", topic.name, queue.name);

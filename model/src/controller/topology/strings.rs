@@ -51,16 +51,16 @@ pub(super) fn put_strings(image: &mut Image, put: PutStrings, terms: &Terms) -> 
         if !is_free || limits.version != 1 || image.made(topic).is_some() {
             return Err(TopologyError::Precondition("the log of Redis' strings was changed meanwhile".to_owned()));
         }
-        make_strings(image, NewTopic { partitions: 1, configs, ..NewTopic::named(STRINGS_TOPIC, topic) }, terms)?;
+        create_strings_log(image, NewTopic { partitions: 1, configs, ..NewTopic::named(STRINGS_TOPIC, topic) }, terms)?;
     }
 
     let Some(group) = image.streams().strings().map(|log| log.partition_group) else { return Ok(false) };
-    subjects::put_rules(image, group, SubjectStream { limits, ..SubjectStream::default() });
+    subjects::put_subject_stream(image, group, SubjectStream { limits, ..SubjectStream::default() });
     Ok(true)
 }
 
 /// Creates the log, and deletes the previous one. Works on a copy, so that the old log stays if placement fails.
-fn make_strings(image: &mut Image, new: NewTopic, terms: &Terms) -> Result<(), TopologyError> {
+fn create_strings_log(image: &mut Image, new: NewTopic, terms: &Terms) -> Result<(), TopologyError> {
     let mut draft = image.clone();
     if let Some(old) = image.any_topic(STRINGS_TOPIC) {
         draft.remove_topic(old);

@@ -162,12 +162,12 @@ pub(super) fn put_stream(image: &mut Image, vhost: &str, put: PutStream, terms: 
     before.iter().flat_map(|before| before.bindings(&put.name)).for_each(|binding| _ = within.unbind(&binding));
     put.stream.bindings(&put.name).for_each(|binding| _ = within.bind(&binding));
 
-    put_rules(image, group, put.stream);
+    put_subject_stream(image, group, put.stream);
     Ok(true)
 }
 
 /// Stores the subjects and limits of the stream in `group`, and records the partition as changed.
-pub(super) fn put_rules(image: &mut Image, group: GroupId, rules: SubjectStream) {
+pub(super) fn put_subject_stream(image: &mut Image, group: GroupId, rules: SubjectStream) {
     image.record_change(group);
     let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
     Arc::make_mut(&mut sections.subject_streams).insert(group.0, Arc::new(rules));

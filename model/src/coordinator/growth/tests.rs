@@ -81,7 +81,7 @@ fn filled(mebibytes: usize) -> CoordinatorMachine {
 }
 
 #[test]
-fn an_id_that_is_too_long_is_refused_unless_it_is_there() {
+fn an_id_that_is_too_long_is_rejected_unless_it_is_there() {
     let (longest, longer) = ("g".repeat(GROUP_ID_BYTES_MAX), "g".repeat(GROUP_ID_BYTES_MAX + 1));
     let mut machine = CoordinatorMachine::default();
     let admit = |machine: &CoordinatorMachine, command| machine.admit(&command, &mut Tally::default()).map(drop);

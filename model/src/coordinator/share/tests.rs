@@ -100,7 +100,7 @@ fn members_with_random_ids_leave_nothing_behind() {
 }
 
 #[test]
-fn requests_of_other_kinds_are_refused_as_in_kafka_and_change_nothing() {
+fn requests_of_other_kinds_are_rejected_as_in_kafka_and_change_nothing() {
     let Command::Commit(outside) = commit("g", 0, 0) else { unreachable!() };
     let (producer, begin) = (ProducerEpoch { id: 1, epoch: 0 }, Begin { number: 1, shard: 0, digest: 0 });
     let pending = TransactionCommand::CommitOffsets(PendingCommit { producer, begin, commit: outside });

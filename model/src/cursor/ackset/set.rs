@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_of_another_form_is_refused() {
+    fn a_chunk_of_another_form_is_rejected() {
         let mut set = OffsetSet::default();
         let bad = [
             Chunk::Runs(vec![]),

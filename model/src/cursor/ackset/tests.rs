@@ -286,7 +286,7 @@ fn rich() -> Run {
 }
 
 #[test]
-fn rows_that_no_cursor_wrote_are_refused() {
+fn rows_that_no_cursor_wrote_are_rejected() {
     let run = rich();
     let good: Vec<Row> = run.cursor.rows();
     assert_eq!(AckSet::from_rows(good.clone()), Ok(run.cursor));

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_that_is_none_is_refused() {
+    fn a_block_that_is_none_is_rejected() {
         let block = |lows: &[u16], times: &[i64]| Block { lows: lows.to_vec(), times: times.to_vec() };
         let bad =
             [block(&[], &[]), block(&[1], &[]), block(&[2, 1], &[0, 0]), block(&[1, 1], &[0, 0]), block(&[1024], &[0])];

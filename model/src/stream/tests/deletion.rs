@@ -140,7 +140,7 @@ fn a_large_trim_takes_several_steps() {
 }
 
 #[test]
-fn a_refused_deletion_acknowledges_nothing() {
+fn a_rejected_deletion_acknowledges_nothing() {
     let sealed = Log::with(StreamLimits::default());
     for (mut log, rejection) in
         [(Log::default(), StreamRejection::NotOwnTopic), (sealed, StreamRejection::Id(UnmetCondition::Sealed.into()))]

@@ -110,7 +110,7 @@ fn a_stream_that_a_client_has_used_is_not_loaded() {
 }
 
 #[test]
-fn figures_that_would_overflow_are_refused() {
+fn figures_that_would_overflow_are_rejected() {
     let source = source();
     let endless = Outline { next: i64::MAX, ..source.machine.outline() };
     assert!(Log::stream().run(Command::BeginLoad(Named(endless))).is_err());

@@ -187,7 +187,7 @@ fn ranges_far_beyond_the_log_change_only_its_messages() {
 }
 
 #[test]
-fn rows_whose_runs_overlap_are_refused() {
+fn rows_whose_runs_overlap_are_rejected() {
     let (mut log, which) = filled(RetentionPolicy::Limits);
     log.is_ranged = true;
     log.take(which, "a", 4).unwrap();

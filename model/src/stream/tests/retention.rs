@@ -51,7 +51,7 @@ pub(super) const BUCKET: StreamLimits = StreamLimits {
 };
 
 #[test]
-fn at_a_limit_the_oldest_record_goes_or_the_new_one_is_refused() {
+fn at_a_limit_the_oldest_record_goes_or_the_new_one_is_rejected() {
     let mut old = Log::with(StreamLimits { messages: Some(2), ..StreamLimits::default() });
     (0..5).for_each(|key| old.put(key).unwrap());
     assert_eq!(old.kept(), [3, 4]);

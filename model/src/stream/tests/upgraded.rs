@@ -352,7 +352,7 @@ fn unwanted_messages_push_out_no_wanted_one_and_are_not_lost() {
 }
 
 #[test]
-fn unwanted_messages_are_not_refused_and_make_no_other_be() {
+fn unwanted_messages_are_not_rejected_and_make_no_other_be() {
     let mut log = Log::of_interest(Discard::New);
     log.open("orders", filtered(&["order"])).unwrap();
     let subjects = ["order", "click", "click", "click", "order", "order", "click", "order"];

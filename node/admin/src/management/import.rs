@@ -19,7 +19,7 @@ use model::controller::security::{Grant, Security, SecurityChange};
 use model::controller::{self, Image, TopologyCommand};
 use model::limits::{QUOTAS_MAX, USERS_MAX};
 use node_cluster::access::{Caller, RequiredAccess, check_expressions};
-use node_cluster::{NotSecured, NotSet};
+use node_cluster::{MetadataChangeError, SecurityError};
 use node_queues::{Draft, TopologyFailure};
 use node_services::handles::NodeHandles;
 use serde::Deserialize;
@@ -95,7 +95,7 @@ pub async fn post(
             // The document's own grants may give the caller what it lacks now.
             report.count(
                 label,
-                if grants.is_empty() { handles.queues.topology().try_drafted(&caller, &command) } else { Ok(()) },
+                if grants.is_empty() { handles.queues.topology().authorize_drafted(&caller, &command) } else { Ok(()) },
             );
         }
         users.iter().chain(&grants).for_each(|(label, _)| report.count_made(label.kind));
@@ -237,14 +237,14 @@ async fn secure(
     handles: &NodeHandles,
     caller: &Caller,
     rows: Vec<Secure>,
-) -> Result<Vec<(Label, Result<(), controller::Error>)>, NotSecured> {
+) -> Result<Vec<(Label, Result<(), controller::Error>)>, SecurityError> {
     let (labels, changes): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
     if changes.is_empty() {
         return Ok(Vec::new());
     }
     let results = match handles.cluster.security().secure(caller, changes).await {
         Ok(secured) => secured.results,
-        Err(NotSecured::Refused(all)) => vec![Err(all); labels.len()],
+        Err(SecurityError::Refused(all)) => vec![Err(all); labels.len()],
         Err(other) => return Err(other),
     };
     Ok(labels.into_iter().zip(results).collect())
@@ -263,7 +263,7 @@ async fn limit(
     }
     let results: Vec<_> = match handles.cluster.settings().change_quotas(caller, changes, dry_run).await {
         Ok(results) => results.into_iter().map(|result| result.map_err(|refused| refused.message)).collect(),
-        Err(silent @ NotSet::Controller(_)) => return Err(silent.to_string()),
+        Err(silent @ MetadataChangeError::Controller(_)) => return Err(silent.to_string()),
         Err(all) => vec![Err(all.to_string()); labels.len()],
     };
     Ok(labels.into_iter().zip(results).collect())
@@ -298,7 +298,7 @@ async fn run(
             Stage::Interrupted
         }
     };
-    handles.cluster.metadata().spread(handles.image().version).await;
+    handles.cluster.metadata().await_on_all_nodes(handles.image().version).await;
     report.send_modify(|report| report.state = state);
     report.borrow().log();
 }

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::controller::security::{Grant, GrantPlace, SecurityChange};
 use model::controller::{Image, TopologyError};
-use node_cluster::NotSecured;
+use node_cluster::SecurityError;
 use node_cluster::access::Caller;
 use node_services::handles::NodeHandles;
 use serde::Deserialize;
@@ -119,7 +119,7 @@ async fn put(handles: &NodeHandles, caller: &Caller, grant: Grant) -> Result<Sta
     match handles.cluster.security().secure_one(caller, SecurityChange::PutGrant(grant)).await {
         Ok(_lagging) => Ok(declared(existed)),
         // RabbitMQ answers 400 also for a user or a virtual host that does not exist.
-        Err(NotSecured::Refused(refused)) => Err(ApiError::bad_request(refused.message)),
+        Err(SecurityError::Refused(refused)) => Err(ApiError::bad_request(refused.message)),
         Err(other) => Err(other.into()),
     }
 }

@@ -69,7 +69,7 @@ pub async fn delete(
             .await
             .map(drop)
     } else {
-        handles.queues.deletion().delete_for_client(&caller, &queue).await
+        handles.queues.deletion().delete_unconditionally(&caller, &queue).await
     };
     match deleted {
         Ok(()) => Ok(StatusCode::NO_CONTENT),

@@ -6,7 +6,7 @@ use axum::body::to_bytes;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::controller::{self, Code, TopologyError};
-use node_cluster::{NotSecured, NotSet, access};
+use node_cluster::{MetadataChangeError, SecurityError, access};
 use node_queues::TopologyFailure;
 use serde_json::json;
 
@@ -89,22 +89,22 @@ impl From<controller::Error> for ApiError {
     }
 }
 
-impl From<NotSecured> for ApiError {
-    fn from(why: NotSecured) -> Self {
+impl From<SecurityError> for ApiError {
+    fn from(why: SecurityError) -> Self {
         match why {
-            NotSecured::Access(rejection) => rejection.into(),
-            NotSecured::Refused(refused) => refused.into(),
+            SecurityError::Access(rejection) => rejection.into(),
+            SecurityError::Refused(refused) => refused.into(),
             other => Self::unavailable(other.to_string()),
         }
     }
 }
 
-impl From<NotSet> for ApiError {
-    fn from(why: NotSet) -> Self {
+impl From<MetadataChangeError> for ApiError {
+    fn from(why: MetadataChangeError) -> Self {
         match why {
-            NotSet::Refused(refused) => refused.into(),
-            NotSet::Forbidden(forbidden) => forbidden.into(),
-            NotSet::Controller(_) => Self::unavailable(why.to_string()),
+            MetadataChangeError::Refused(refused) => refused.into(),
+            MetadataChangeError::Forbidden(forbidden) => forbidden.into(),
+            MetadataChangeError::Controller(_) => Self::unavailable(why.to_string()),
         }
     }
 }

@@ -43,7 +43,7 @@ pub async fn declare(
 ) -> Result<StatusCode, ApiError> {
     let existed = handles.queues.topology().has_vhost(&name);
     match Fields::of_body(&body)?.vhost_metadata()? {
-        Some(metadata) => handles.queues.topology().describe_vhost(&caller, &name, metadata).await?,
+        Some(metadata) => handles.queues.topology().put_vhost(&caller, &name, metadata).await?,
         None => handles.queues.topology().add_vhost(&caller, &name).await?,
     }
     Ok(declared(existed))

@@ -16,7 +16,7 @@ use node_base::platform::EngineFactory;
 use node_base::rpc::archive::{ArchiveRequest, ArchiverReport, CopyProgress, FullBackup, GoodRound};
 use node_base::rpc::requests::{ArchiverState, BeginGeneration, BeginRound, ProbeArchive};
 use node_cluster::access::{AccessError, AccessKind, Caller, Permit, RequiredAccess};
-use node_cluster::{Cluster, NotSet, outcome};
+use node_cluster::{Cluster, MetadataChangeError, outcome};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -57,7 +57,7 @@ pub enum ArchiverError {
     #[error(transparent)]
     Access(#[from] AccessError),
     #[error(transparent)]
-    NotSet(#[from] NotSet),
+    MetadataChangeError(#[from] MetadataChangeError),
 }
 
 /// Cheap to clone.
@@ -179,12 +179,12 @@ impl Archiver {
         Ok(self.set(ArchiveSettings { is_on: false, ..present }).await?)
     }
 
-    async fn set(&self, settings: ArchiveSettings) -> Result<(), NotSet> {
+    async fn set(&self, settings: ArchiveSettings) -> Result<(), MetadataChangeError> {
         let reply = self.cluster.metadata().control(Permit::node(Command::SetArchive(Named(settings)))).await?;
         for result in outcome::each(reply.outcome)? {
             result?;
         }
-        self.cluster.metadata().spread(reply.version).await;
+        self.cluster.metadata().await_on_all_nodes(reply.version).await;
         Ok(())
     }
 

@@ -37,7 +37,7 @@ impl Base {
     }
 
     /// Like [`Self::check_image`], but no confirmation counts that was asked for before this call.
-    pub async fn check_image_anew(&self) -> bool {
+    pub async fn check_image_now(&self) -> bool {
         self.check_image_after(Instant::now()).await
     }
 

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn other_look_arounds_are_refused_rather_than_misread() {
+    fn other_look_arounds_are_rejected_rather_than_misread() {
         for text in ["a(?!b)", "^a*(?!b)", "^(?!a)b|c", "^a(?!b)?", "a|b(?<!c)$", "(?i)a(?<!b)$", "(?<!a)(b)$", "^(?!a"]
         {
             assert!(Pattern::new(text, 255).is_err_and(|why| why.to_string().contains(FORMS)), "{text}");

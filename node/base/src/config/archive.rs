@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_in_a_url_is_refused_without_being_repeated() {
+    fn a_password_in_a_url_is_rejected_without_being_repeated() {
         for assignment in ["archive.to=s3://me:tuna/fish@bucket", "archive.endpoint=https://me:tunafish@127.0.0.1"] {
             let sources = Sources { assignments: vec![assignment.to_owned()], ..Sources::default() };
             let words = load(&sources).unwrap_err().to_string();

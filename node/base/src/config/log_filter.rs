@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_no_level_is_refused() {
+    fn a_word_that_is_no_level_is_rejected() {
         for typo in ["warning", "verbose", "info,debgu", "raft=loud", "info raft"] {
             assert!(parse(typo).is_err_and(|why| why.contains("error, warn, info")), "{typo}");
         }

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_are_refused_with_their_line() {
+    fn other_bytes_are_rejected_with_their_line() {
         assert_eq!(decode(b"a\ngr\xF6\xDFe"), Err(TextError::NotUtf8 { line: 2, byte: 0xF6 }));
         assert_eq!(decode(b"\xFF\xFEa\0\n\0b"), Err(TextError::BrokenUtf16 { line: 2 }));
         assert_eq!(decode(b"\xFF\xFE\x01\xDCa\0"), Err(TextError::BrokenUtf16 { line: 1 }));

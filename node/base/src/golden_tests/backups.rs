@@ -51,7 +51,7 @@ fn answers() {
 }
 
 #[test]
-fn the_longest_release_fits_into_a_question() {
+fn the_longest_release_fits_into_a_request() {
     let request =
         PeerRequest::Backup(u64::MAX, Named(BackupStep::Release(vec![GroupId(u32::MAX); GROUPS_PER_REQUEST])));
     assert_eq!(PeerRequest::decode(&request.encode()).unwrap(), request);

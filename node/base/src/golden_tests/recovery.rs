@@ -76,7 +76,7 @@ fn answers() {
 }
 
 #[test]
-fn the_longest_list_of_replicas_fits_into_a_question() {
+fn the_longest_list_of_replicas_fits_into_a_request() {
     let forced = ForcedReplica { group: GroupId(u32::MAX), replica: ReplicaId(u64::MAX), term: u64::MAX };
     let step = RecoveryStep::Force(vec![forced; REPLICAS_PER_REQUEST]);
     let request = PeerRequest::Recovery(Named(RecoveryCall::Step { token: u64::MAX, step }));

@@ -94,7 +94,7 @@ fn answers() {
 }
 
 #[test]
-fn the_largest_questions_can_be_decoded() {
+fn the_largest_requests_can_be_decoded() {
     let id = "\u{1}".repeat(GROUP_ID_BYTES_MAX);
     let producer = ProducerEpoch { id: i64::MAX, epoch: i16::MAX };
     let marker = Marker { producer, end: End { number: u64::MAX, outcome: Outcome::Commit, next_epoch: i16::MAX } };

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_old_volume_is_refused_after_a_stop_of_all() {
+    async fn an_old_volume_is_rejected_after_a_stop_of_all() {
         let disks = [1, 2].map(SimDisk::new);
         let write = |disk: &SimDisk| {
             let op = Op::Put { table: Table::Meta, key: Bytes::from_static(b"key"), parts: Vec::new() };

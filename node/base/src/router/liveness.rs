@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_rejects_connections_and_sends_no_heartbeat_is_dead_at_once() {
+    async fn a_node_that_refuses_connections_and_sends_no_heartbeat_is_dead_at_once() {
         const MOMENT: Duration = Duration::from_millis(10);
         let router = Router::new(NodeId(1), DEAD_AFTER);
         let before = Instant::now();

@@ -41,7 +41,7 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
         sleep(CHECK_INTERVAL).await;
 
         // A peer port that rejects connections is evidence that the node's process has ended.
-        peers.rejections().into_iter().for_each(|(node, at)| router.refused(node, at));
+        peers.refused_connections().into_iter().for_each(|(node, at)| router.refused(node, at));
         if !router.has_dead() {
             orphans.clear();
             continue;

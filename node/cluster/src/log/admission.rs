@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn control_and_transactional_batches_are_refused() {
+    fn control_and_transactional_batches_are_rejected() {
         assert_eq!(admit(with_attributes(1 << 4), RULES), Err(InvalidBatch::Transactional));
         assert_eq!(admit(with_attributes(1 << 5), RULES), Err(InvalidBatch::Control));
     }
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn times_far_from_the_clock_are_refused_and_named() {
+    fn times_far_from_the_clock_are_rejected_and_named() {
         for compression in Compression::ALL {
             let mut builder = BatchBuilder::new(compression);
             for time in [1, NO_TIMESTAMP, 5_000, 2, 6_000] {
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_records_are_refused_compressed_or_not() {
+    fn malformed_records_are_rejected_compressed_or_not() {
         let good = batch(Compression::None);
         for compression in Compression::ALL {
             let with_body = |body: &[u8]| {

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_refused_after_an_earlier_job_of_its_chain() {
+    fn a_job_is_rejected_after_an_earlier_job_of_its_chain() {
         for (outcome, left) in [(proposed(vec![AppendReply::Ok { base_offset: 0 }]), 2), (Err(ProposeError::Busy), 1)] {
             let chain = AppendChain::default();
             let chained = || AppendJob { chain: ChainGuard::new(Some(chain.clone())), ..job(1, 10).0 };
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_entry_is_not_a_refused_one() {
+    fn a_lost_entry_is_not_a_rejected_one() {
         for (error, expected) in [
             (ProposeError::Lost { leader: None }, Refused::Unknown(None)),
             (ProposeError::NotLeader { leader: None }, Refused::NotLeader(None)),

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Metadata, outcome};
-use crate::NotSet;
+use crate::MetadataChangeError;
 use crate::access::{Caller, Permit, Run};
 
 /// The delay between two attempts to set the initial storage level of a new cluster.
@@ -68,7 +68,11 @@ impl Metadata {
     ///
     /// # Errors
     /// The caller lacks permission, a feature or a level is rejected, or the controller cannot be reached.
-    pub async fn change_features(&self, caller: &Caller, change: FeatureChange) -> Result<Vec<FeatureReport>, NotSet> {
+    pub async fn change_features(
+        &self,
+        caller: &Caller,
+        change: FeatureChange,
+    ) -> Result<Vec<FeatureReport>, MetadataChangeError> {
         let update = |(name, level)| FeatureUpdate { name, level, may_lower: true };
         let updates = change.set.into_iter().map(update).collect();
         let command = Command::UpdateFeatures(UpdateFeatures { updates, validate_only: change.dry_run });
@@ -87,7 +91,10 @@ impl Metadata {
                 // type `stream` creates an ordinary queue by default.
                 let streams = level >= Level::V6.number() && !self.access.settings().initial_credentials.is_empty();
                 let first = FirstLevel { level, security: self.first_security(level), streams };
-                self.control(Permit::node(Command::Begin(Named(first)))).await.map(drop).map_err(NotSet::from)
+                self.control(Permit::node(Command::Begin(Named(first))))
+                    .await
+                    .map(drop)
+                    .map_err(MetadataChangeError::from)
             } else {
                 let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), level)]);
                 self.change_features(&Caller::owner(), FeatureChange { set, dry_run: false }).await.map(drop)
@@ -124,7 +131,7 @@ impl Metadata {
 
     /// Returns a rejection if `command` raises `storage.version` to a level that one of `nodes` is not known to
     /// support.
-    pub(super) fn too_early(
+    pub(super) fn reject_unsupported_upgrade(
         &self,
         command: &Command,
         image: &Image,

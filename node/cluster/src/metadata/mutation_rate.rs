@@ -11,7 +11,7 @@ use crate::access::{Caller, Permit, Rate, Run};
 impl Metadata {
     /// Runs a controller command on behalf of a client. If the command creates or deletes partitions, it first waits
     /// for the client's `controller_mutation_rate` quota.
-    pub async fn control_for(
+    pub async fn control_throttled(
         &self,
         caller: &Caller,
         command: Permit<Run, Command>,

@@ -19,7 +19,7 @@ pub fn await_news(base: &Base) -> BoxFuture<'_, ()> {
         let deadline = Instant::now() + NEWS_TIMEOUT;
         wait_until(deadline, || base.controller().is_some() || base.is_majority_down(GroupId::CONTROLLER)).await;
         if base.controller().is_some() {
-            base.check_image_anew().await;
+            base.check_image_now().await;
         }
         wait_until(deadline, || has_heard_all(base)).await;
     })

@@ -18,7 +18,7 @@ use crate::access::Permit;
 use crate::metadata::news::await_news;
 use crate::metadata::outcome;
 use crate::metadata::placement::is_exclusive;
-use crate::{ClusterAdmin, NotBegun};
+use crate::{ClusterAdmin, OperationError};
 
 /// The plan of a drain or a decommission that has started, or that a dry run has checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl ClusterAdmin {
     ///
     /// # Errors
     /// See [`Operations::plan_drain`]. Also fails if the controller rejects the drain or cannot be reached.
-    pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
+    pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, OperationError>> {
         Box::pin(async move {
             await_news(self).await;
             let planned = self.operations().plan_drain(node, force).await?;
@@ -54,8 +54,8 @@ impl ClusterAdmin {
     /// Starts moving all replicas off a node.
     ///
     /// # Errors
-    /// See [`NotBegun`].
-    pub fn decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
+    /// See [`OperationError`].
+    pub fn decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, OperationError>> {
         Box::pin(async move {
             await_news(self).await;
             let DrainPlan { mut moves, costs, .. } = self.operations().plan_decommission(node, force).await?;
@@ -69,7 +69,7 @@ impl ClusterAdmin {
     ///
     /// # Errors
     /// The node is still in use, or the controller cannot be reached.
-    pub fn remove_node(&self, node: NodeId, dry_run: bool) -> BoxFuture<'_, Result<(), NotBegun>> {
+    pub fn remove_node(&self, node: NodeId, dry_run: bool) -> BoxFuture<'_, Result<(), OperationError>> {
         Box::pin(async move {
             await_news(self).await;
             let quorum = self
@@ -83,7 +83,7 @@ impl ClusterAdmin {
                 against.push("the node is a voter in the controller quorum".to_owned());
             }
             if !against.is_empty() {
-                return Err(NotBegun::InUse(node, against));
+                return Err(OperationError::InUse(node, against));
             }
             if dry_run {
                 return Ok(());
@@ -106,18 +106,18 @@ impl Operations {
     /// # Errors
     /// Unless `force` is set: stopping the node would cost a partition its majority, or a partition has no other node
     /// that may lead it.
-    pub fn plan_drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
+    pub fn plan_drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, OperationError>> {
         Box::pin(async move {
             let risks = self.planner.stop_risks(node).await;
             if !force {
                 if !risks.is_empty() {
-                    return Err(NotBegun::Quorum(risks));
+                    return Err(OperationError::Quorum(risks));
                 }
                 let image = self.base.image();
                 if let Some((topic, index)) =
                     image.stranded_on(node).find(|(topic, _)| !is_exclusive(&image, &topic.name))
                 {
-                    return Err(NotBegun::Stranded(format!("{}-{index}", topic.name)));
+                    return Err(OperationError::Stranded(format!("{}-{index}", topic.name)));
                 }
             }
 
@@ -128,7 +128,7 @@ impl Operations {
 
     /// Records the progress of a drain, and finishes it when no leadership is left to transfer. The drained node
     /// transfers its leaderships itself (`leadership::balancing`), so this function only counts them.
-    pub(super) async fn advance_drain(&self, operation: &Operation, node: NodeId) -> Result<(), NotBegun> {
+    pub(super) async fn advance_drain(&self, operation: &Operation, node: NodeId) -> Result<(), OperationError> {
         let left = self.leaderships_to_pass(node);
         if left == 0 {
             let note = match self.base.router.partitions_led_by(node) {
@@ -160,7 +160,7 @@ impl Operations {
     ///
     /// # Errors
     /// Some replicas have no other node to go to, or do not fit on the disks.
-    pub fn plan_decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
+    pub fn plan_decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, OperationError>> {
         Box::pin(async move {
             let fleet = self.planner.fleet().await;
             let image = self.base.image();
@@ -176,7 +176,7 @@ impl Operations {
             let mut stays = departure.stays;
             stays.retain(|stay| !is_exclusive(&image, &stay.topic));
             if !stays.is_empty() {
-                return Err(NotBegun::NoPlace(stays));
+                return Err(OperationError::NoPlace(stays));
             }
             require_space(departure.shortages)?;
 

@@ -146,7 +146,7 @@ impl Planner {
     }
 
     /// Returns the running reassignments that belong to no operation, such as those started through Kafka's API.
-    pub async fn reassignments(&self) -> Vec<Move> {
+    pub async fn external_moves(&self) -> Vec<Move> {
         let fleet = self.fleet().await;
         let image = self.base.image();
         let of_operations = image.open_operations().flat_map(|operation| operation.left());

@@ -63,7 +63,7 @@ struct Pair {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum Comparison {
     EqualAt(u64),
     DifferAt(u64),
 }
@@ -134,7 +134,7 @@ impl Digests {
 
     /// Finds replicas that have applied entries which the leader lacks. This happens if a majority of the nodes was
     /// restored from old copies. Digests would reveal it only once the leader's log has grown to the same length.
-    async fn find_replicas_ahead(&self, replicas: &[ReplicaDigests]) -> Vec<(Pair, Verdict)> {
+    async fn find_replicas_ahead(&self, replicas: &[ReplicaDigests]) -> Vec<(Pair, Comparison)> {
         let Some(leader) = replicas.iter().find(|replica| replica.leads) else { return Vec::new() };
         if replicas.iter().all(|replica| replica.applied <= leader.applied) {
             return Vec::new();
@@ -146,17 +146,18 @@ impl Digests {
             return Vec::new();
         };
         let ahead = replicas.iter().filter(|replica| replica.applied > last);
-        ahead.map(|replica| (Pair::of(leader, replica), Verdict::DifferAt(last + 1))).collect()
+        ahead.map(|replica| (Pair::of(leader, replica), Comparison::DifferAt(last + 1))).collect()
     }
 
     /// Updates the known differences, the log and the metrics.
-    fn record_verdicts(&self, verdicts: &BTreeMap<Pair, Verdict>) {
+    fn record_verdicts(&self, verdicts: &BTreeMap<Pair, Comparison>) {
         let image = self.base.image();
         let mut known = self.differences.lock();
 
         known.retain(|pair, difference| {
-            let is_mended = matches!(verdicts.get(pair), Some(Verdict::EqualAt(index)) if *index >= difference.index);
-            let remains = !is_mended && pair.name(&image).is_some();
+            let is_repaired =
+                matches!(verdicts.get(pair), Some(Comparison::EqualAt(index)) if *index >= difference.index);
+            let remains = !is_repaired && pair.name(&image).is_some();
             if !remains {
                 tracing::info!(group = pair.group.0, nodes = %label(difference).nodes, "replicas no longer differ");
             }
@@ -164,7 +165,7 @@ impl Digests {
         });
 
         for (pair, verdict) in verdicts {
-            if let Verdict::DifferAt(index) = *verdict
+            if let Comparison::DifferAt(index) = *verdict
                 && !known.contains_key(pair)
                 && let Some(name) = pair.name(&image)
             {
@@ -218,7 +219,7 @@ impl Digests {
 }
 
 /// Compares each pair of a group's replicas at the newest index for which both have a digest.
-fn compare_digests(replicas: &[ReplicaDigests]) -> Vec<(Pair, Verdict)> {
+fn compare_digests(replicas: &[ReplicaDigests]) -> Vec<(Pair, Comparison)> {
     let mut verdicts = Vec::new();
     for (position, one) in replicas.iter().enumerate() {
         for other in &replicas[position + 1..] {
@@ -230,10 +231,10 @@ fn compare_digests(replicas: &[ReplicaDigests]) -> Vec<(Pair, Verdict)> {
     verdicts
 }
 
-fn compare(one: &ReplicaDigests, other: &ReplicaDigests) -> Option<Verdict> {
+fn compare(one: &ReplicaDigests, other: &ReplicaDigests) -> Option<Comparison> {
     one.digests.iter().rev().find_map(|digest| {
         let theirs = other.digests.iter().find(|theirs| theirs.index == digest.index)?;
-        Some(if digest == theirs { Verdict::EqualAt(digest.index) } else { Verdict::DifferAt(digest.index) })
+        Some(if digest == theirs { Comparison::EqualAt(digest.index) } else { Comparison::DifferAt(digest.index) })
     })
 }
 
@@ -258,7 +259,7 @@ mod tests {
         let one = replica(&[(5, 50), (7, 70), (9, 90)]);
 
         assert_eq!(compare(&one, &replica(&[(6, 60), (8, 80)])), None);
-        assert_eq!(compare(&one, &replica(&[(5, 51), (7, 70), (8, 80)])), Some(Verdict::EqualAt(7)));
-        assert_eq!(compare(&one, &replica(&[(5, 50), (7, 71), (10, 90)])), Some(Verdict::DifferAt(7)));
+        assert_eq!(compare(&one, &replica(&[(5, 51), (7, 70), (8, 80)])), Some(Comparison::EqualAt(7)));
+        assert_eq!(compare(&one, &replica(&[(5, 50), (7, 71), (10, 90)])), Some(Comparison::DifferAt(7)));
     }
 }

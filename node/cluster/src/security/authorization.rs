@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 
 use super::ClusterSecurity;
 use crate::access::{AccessDecision, Caller, CheckedResource, Family, Guarded, Remedy, placed, remedies};
-use crate::{NotSecured, SecuritySwitch};
+use crate::{SecurityError, SecuritySwitch};
 
 /// The result of a permission check.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
@@ -167,7 +167,7 @@ impl ClusterSecurity {
         caller: &Caller,
         mode: Authorization,
         is_forced: bool,
-    ) -> Result<Vec<NodeId>, NotSecured> {
+    ) -> Result<Vec<NodeId>, SecurityError> {
         if mode != Authorization::Closed {
             return self.secure_one(caller, SecurityChange::Authorize(mode)).await;
         }
@@ -179,7 +179,7 @@ impl ClusterSecurity {
         if !is_closed {
             let strangers = self.would_reject(caller, SecuritySwitch::Login).await?;
             if !is_forced && !strangers.is_empty() && !switches.requires_login() {
-                return Err(NotSecured::WouldRefuse(strangers));
+                return Err(SecurityError::WouldRefuse(strangers));
             }
         }
         let rejects_more = !is_closed || (can_be_strict && !switches.is_strict);
@@ -191,7 +191,7 @@ impl ClusterSecurity {
             let causes: Vec<String> =
                 unmeant.map(|one| format!("{} may not {}", one.user, one.action)).chain(lacks).collect();
             if !causes.is_empty() {
-                return Err(NotSecured::WouldForbid(causes));
+                return Err(SecurityError::WouldForbid(causes));
             }
         }
 

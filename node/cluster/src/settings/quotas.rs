@@ -8,7 +8,7 @@ use model::controller::{self, Command};
 use model::named::Named;
 
 use super::ClusterSettings;
-use crate::NotSet;
+use crate::MetadataChangeError;
 use crate::access::{AlterConfigs, Caller, DescribeConfigs, Forbidden, Permit};
 use crate::metadata::outcome;
 
@@ -32,7 +32,7 @@ impl ClusterSettings {
         caller: &Caller,
         changes: Vec<QuotaChange>,
         dry_run: bool,
-    ) -> Result<Vec<Result<(), controller::Error>>, NotSet> {
+    ) -> Result<Vec<Result<(), controller::Error>>, MetadataChangeError> {
         self.access.authorize(caller, AlterConfigs, Resource::CLUSTER)?;
         let actions: Vec<String> = changes.iter().map(QuotaChange::to_string).collect();
         let command = Command::SetQuotas(Named(changes));
@@ -48,12 +48,12 @@ impl ClusterSettings {
         for (action, _) in actions.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
             self.access.note_change(caller, action);
         }
-        self.metadata.spread(reply.version).await;
+        self.metadata.await_on_all_nodes(reply.version).await;
         Ok(results)
     }
 
     /// [`Self::change_quotas`] for one change.
-    pub async fn change_quota(&self, caller: &Caller, change: QuotaChange) -> Result<(), NotSet> {
+    pub async fn change_quota(&self, caller: &Caller, change: QuotaChange) -> Result<(), MetadataChangeError> {
         Ok(outcome::only(self.change_quotas(caller, vec![change], false).await?)??)
     }
 }

@@ -126,7 +126,7 @@ async fn stored_reports_go_on(flotilla: &Flotilla) {
 }
 
 #[tokio::test]
-async fn a_newer_or_damaged_directory_is_refused() {
+async fn a_newer_or_damaged_directory_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let is_refused = async |path: &std::path::Path, word: &str| {
         let opened = Flotilla::open(path).await;

@@ -101,7 +101,7 @@ async fn a_cluster_that_goes_away_ends_the_handlers_of_an_ordered_queue_and_is_w
 }
 
 #[tokio::test]
-async fn a_wrong_url_is_refused_without_its_password() {
+async fn a_wrong_url_is_rejected_without_its_password() {
     for url in [
         "",
         "127.0.0.1:0",

@@ -32,7 +32,7 @@ impl Groups {
         let Some(topic) = image.topic_by_id(to.topic) else {
             // The image may lag behind the topic's creation, and it does not remember a deletion for ever.
             return image.was_deleted(to.topic)
-                || (self.check_image_anew().await && self.image().topic_by_id(to.topic).is_none());
+                || (self.check_image_now().await && self.image().topic_by_id(to.topic).is_none());
         };
         if !topic.is_internal() {
             let partition = PartitionRef { topic: to.topic, index: to.partition };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaKey, QuotaName};
-use node_cluster::NotSet;
+use node_cluster::MetadataChangeError;
 use wire::kafka::Str;
 use wire::kafka::messages::alter_client_quotas::{request, response};
 use wire::kafka::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
@@ -40,9 +40,9 @@ async fn alter(
 ) -> Result<Vec<Result<(), KafkaError>>, KafkaError> {
     match call.handles().cluster.settings().change_quotas(&call.caller, changes, validate_only).await {
         Ok(results) => Ok(results.into_iter().map(|result| result.map_err(rejection)).collect()),
-        Err(NotSet::Refused(error)) => Err(rejection(error)),
-        Err(NotSet::Controller(error)) => Err(Verb::Control.rejection(&error)),
-        Err(NotSet::Forbidden(forbidden)) => Err(forbidden_code(&forbidden).into()),
+        Err(MetadataChangeError::Refused(error)) => Err(rejection(error)),
+        Err(MetadataChangeError::Controller(error)) => Err(Verb::Control.rejection(&error)),
+        Err(MetadataChangeError::Forbidden(forbidden)) => Err(forbidden_code(&forbidden).into()),
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::controller::security::{Operation, SecurityChange};
 use model::controller::{self, Command, Outcome};
-use node_cluster::NotSecured;
+use node_cluster::SecurityError;
 use node_cluster::access::{self, Guarded, Rate, Run};
 use tokio::time::{Instant, sleep, timeout};
 use wire::kafka::ErrorCode;
@@ -57,10 +57,10 @@ pub(super) async fn secure_each(
     each_by(changes, secure).await
 }
 
-pub(super) fn not_secured(why: NotSecured) -> KafkaError {
+pub(super) fn not_secured(why: SecurityError) -> KafkaError {
     match why {
-        NotSecured::Refused(error) => rejection(error),
-        NotSecured::Access(why) if why != access::AccessError::Unsure => {
+        SecurityError::Refused(error) => rejection(error),
+        SecurityError::Access(why) if why != access::AccessError::Unsure => {
             KafkaError::new(ErrorCode::ClusterAuthorizationFailed, why.to_string())
         }
         other => KafkaError::new(ErrorCode::RequestTimedOut, other.to_string()),
@@ -108,19 +108,23 @@ async fn propose<R>(
     call.note_change(
         command.permissions(Operation::All, &call.handles().image()).iter().map(|permission| &permission.resource),
     );
-    let reply =
-        match timeout(request_timeout, call.handles().cluster.metadata().control_for(&call.caller, command)).await {
-            Ok(reply) => reply.map_err(|error| Verb::Control.rejection(&error))?,
-            Err(_elapsed) => {
-                let why = match call.throttle_time_ms(Rate::Mutate) {
-                    0 => "timed out waiting for a response from the controller",
-                    _ => "the request timed out while the client was throttled by its controller_mutation_rate quota",
-                };
-                return Err(KafkaError::new(ErrorCode::RequestTimedOut, why));
-            }
-        };
+    let reply = match timeout(
+        request_timeout,
+        call.handles().cluster.metadata().control_throttled(&call.caller, command),
+    )
+    .await
+    {
+        Ok(reply) => reply.map_err(|error| Verb::Control.rejection(&error))?,
+        Err(_elapsed) => {
+            let why = match call.throttle_time_ms(Rate::Mutate) {
+                0 => "timed out waiting for a response from the controller",
+                _ => "the request timed out while the client was throttled by its controller_mutation_rate quota",
+            };
+            return Err(KafkaError::new(ErrorCode::RequestTimedOut, why));
+        }
+    };
     // The client may ask another node next, and some clients cache metadata for minutes.
-    call.handles().cluster.metadata().spread(reply.version).await;
+    call.handles().cluster.metadata().await_on_all_nodes(reply.version).await;
     let results = results(reply.outcome).map_err(|_| mismatch())?;
     Ok(results.into_iter().map(|result| result.map_err(rejection)).collect())
 }
@@ -192,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_copy_of_a_duplicate_key_is_refused_and_unique_keys_pass() {
+    fn every_copy_of_a_duplicate_key_is_rejected_and_unique_keys_pass() {
         let items = vec![("a", 1), ("b", 2), ("a", 3), ("c", 4)];
         let judged = reject_twice(items, |key| format!("Duplicate '{key}'"));
         assert_eq!(judged[1], Ok(("b", 2)));

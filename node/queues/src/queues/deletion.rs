@@ -72,7 +72,7 @@ impl QueueDeletion {
         // Wait for the caller's rate quota and for a controller leader before checking the conditions. Otherwise, the
         // queue could gain consumers or messages during a long wait between the check and the deletion.
         self.cluster.access().throttle_of(caller).mutate().await;
-        if (conditions.unused || conditions.empty) && !Box::pin(self.cluster.check_image_anew()).await {
+        if (conditions.unused || conditions.empty) && !Box::pin(self.cluster.check_image_now()).await {
             return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()).into());
         }
 
@@ -85,13 +85,13 @@ impl QueueDeletion {
         }
 
         // The caller has already been throttled above, so the node deletes the queue under its own identity.
-        self.delete_for_client(&Caller::owner(), queue).await?;
+        self.delete_unconditionally(&Caller::owner(), queue).await?;
         Ok(counts.ready)
     }
 
     /// Deletes the queue without asking its leader, and so without waiting for pending dead letters. Fails for the
     /// kinds of log that RabbitMQ clients must not delete, such as a NATS bucket or a sealed JetStream stream.
-    pub async fn delete_for_client(
+    pub async fn delete_unconditionally(
         &self,
         caller: &Caller,
         queue: &Permit<Configure, Arc<Queue>>,
@@ -113,7 +113,7 @@ impl QueueDeletion {
 
     /// Deletes an exclusive queue whose connection has closed, after waiting for its pending dead letters. The queue is
     /// deleted even if its leader does not respond.
-    pub async fn delete_owned(&self, queue: &Arc<Queue>) -> Result<(), TopologyFailure> {
+    pub async fn delete_exclusive(&self, queue: &Arc<Queue>) -> Result<(), TopologyFailure> {
         if self.topology.rules(queue).arguments.dead_letter_exchange.is_some() {
             let _deleted_anyway = self.counts_after_letters(queue).await;
         }

@@ -106,7 +106,7 @@ impl QueueHistory {
 
     /// Serves the request that [`Self::bytes`] sends. Fails unless this node leads the queue.
     #[doc(hidden)]
-    pub fn history_bytes_here(&self, queue: GroupId) -> Result<u64, RemoteError> {
+    pub fn bytes_here(&self, queue: GroupId) -> Result<u64, RemoteError> {
         Ok(self.log.current_leader(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
     }
 

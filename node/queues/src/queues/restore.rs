@@ -1,8 +1,8 @@
 //! Restores a Redis stream, a JetStream stream or a bucket from a backup, for `flotilla restore` (ADR 018).
 //!
 //! Producing the records to a topic is not enough for these streams: clients also depend on their offsets, entry ids
-//! and other replicated state. [`QueueRestore::begin`] therefore creates a new stream, and puts its log into a loading
-//! state in which it rejects publishers. The command then calls [`QueueRestore::advance`] with each chunk of records,
+//! and other replicated state. [`StreamRestore::begin`] therefore creates a new stream, and puts its log into a loading
+//! state in which it rejects publishers. The command then calls [`StreamRestore::advance`] with each chunk of records,
 //! and finally with the rest of the stream's state, which opens the stream to clients. `strings` handles the log of
 //! Redis strings, of which a cluster has only one.
 //!
@@ -76,14 +76,14 @@ pub enum NotRestored {
 
 /// Prepares a stream for a restore from a backup, and loads its state.
 #[derive(Clone)]
-pub struct QueueRestore {
+pub struct StreamRestore {
     cluster: Cluster,
     delivery: Delivery,
     topology: QueueTopology,
     streams: StreamLogs,
 }
 
-impl QueueRestore {
+impl StreamRestore {
     pub(crate) fn new(cluster: Cluster, delivery: Delivery, topology: QueueTopology, streams: StreamLogs) -> Self {
         Self { cluster, delivery, topology, streams }
     }
@@ -121,7 +121,7 @@ impl QueueRestore {
         let unbound = give_up_subjects(&mut stream, &image);
         let command = draft.declare(Declaration::Stream(stream)).map_err(TopologyFailure::Refused)?;
         let command = command.ok_or_else(|| NotRestored::Taken(name.clone()))?;
-        self.topology.try_drafted(caller, &command)?;
+        self.topology.authorize_drafted(caller, &command)?;
         if dry_run {
             return Ok(RestorePlan { topic, topic_id: None, unbound, max_age_ms: None });
         }

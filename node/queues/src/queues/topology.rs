@@ -321,7 +321,7 @@ impl QueueTopology {
         self.cluster.image().check_order(vhost, &change)?;
         let change = self.cluster.image().streams().with_streams(vhost, change)?;
         let version = self.commit(caller, TopologyCommand { vhost: vhost.to_owned(), change }).await?;
-        self.cluster.metadata().spread(version).await;
+        self.cluster.metadata().await_on_all_nodes(version).await;
         Ok(())
     }
 
@@ -381,7 +381,7 @@ impl QueueTopology {
 
     async fn propose(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
         let permit = self.cluster.access().authorize(caller, Run, Command::Topology(Box::new(command)))?;
-        let reply = self.cluster.metadata().control_for(caller, permit).await?;
+        let reply = self.cluster.metadata().control_throttled(caller, permit).await?;
         outcome::topology(reply.outcome)??;
         Ok(reply.version)
     }
@@ -424,12 +424,7 @@ impl QueueTopology {
     ///
     /// # Errors
     /// The change is rejected, or the controller is unreachable.
-    pub async fn describe_vhost(
-        &self,
-        caller: &Caller,
-        name: &str,
-        metadata: VhostMetadata,
-    ) -> Result<(), TopologyFailure> {
+    pub async fn put_vhost(&self, caller: &Caller, name: &str, metadata: VhostMetadata) -> Result<(), TopologyFailure> {
         if !self.cluster.metadata().has_level3().await {
             return self.add_vhost(caller, name).await;
         }

@@ -166,7 +166,7 @@ impl Shares {
     /// Returns whether the image has all configs that were set before the call. Waits for no election, since the other
     /// partitions of a fetch would wait too.
     async fn confirm_configs(&self) -> bool {
-        self.controller().is_some() && self.check_image_anew().await
+        self.controller().is_some() && self.check_image_now().await
     }
 
     pub(super) fn has_coordinator(&self, group: &str) -> bool {

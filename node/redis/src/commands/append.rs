@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_xadd_is_refused_in_words() {
+    fn a_malformed_xadd_is_rejected_in_words() {
         for (line, words) in [
             ("k * a 1 b", "wrong number of arguments"),
             ("k MAXLEN 1 *", "wrong number of arguments"),

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_deletion_is_refused_in_words() {
+    fn a_malformed_deletion_is_rejected_in_words() {
         for (line, words) in [
             ("IDS 0 1", "positive integer"),
             ("IDS x 1", "positive integer"),

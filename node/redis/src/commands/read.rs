@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_read_is_refused_in_words() {
+    fn a_malformed_read_is_rejected_in_words() {
         for (verb, line, words) in [
             (Verb::XRead, "COUNT 1 BLOCK 1", "syntax error"),
             (Verb::XRead, "GROUP g c STREAMS a 0", "syntax error"),

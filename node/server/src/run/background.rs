@@ -55,7 +55,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("leader balance", cluster.leaders().clone().run()));
     running.spawn(tasks.endless("exclusive queues", queues.topology().clone().delete_orphans()));
     running.spawn(tasks.endless("operations", cluster.operations().clone().run()));
-    running.spawn(tasks.endless("queue keeper", queues.clone().keep_queues()));
+    running.spawn(tasks.endless("queue keeper", queues.clone().run_delivery()));
     running.spawn(tasks.endless("queue history", queues.history().clone().reclaim_when_disk_is_low()));
     running.spawn(tasks.endless("switches", handles.access.clone().follow(engine.clone())));
     running.spawn(tasks.endless("certificate", handles.access.clone().keep_certificate()));

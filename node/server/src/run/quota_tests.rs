@@ -80,7 +80,7 @@ async fn partitions_count_also_if_their_client_does_not_wait_for_them() {
 
     let topics = vec![NewTopic { partitions: 3, ..NewTopic::named("wide", TopicId([9; 16])) }];
     let create = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-    assert!(handles.cluster.metadata().control_for(&ann, Permit::node(create)).now_or_never().is_none());
+    assert!(handles.cluster.metadata().control_throttled(&ann, Permit::node(create)).now_or_never().is_none());
     handles.cluster.topics().auto_create(&bob, "used", &handles.cluster.topics().auto_create_meter());
     settle().await;
     let owed = |caller: &Caller| handles.access.throttle_of(caller).debt(Rate::Mutate).as_secs().div_ceil(1_000);

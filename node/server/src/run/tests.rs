@@ -18,7 +18,7 @@ use node_cluster::access::{Caller, Permit};
 use node_cluster::log::AppendRequest;
 use node_delivery::{PublishOptions, TrimRequest, TrimStrategy};
 use node_queues::{ConsumerSpec, QueueEvent};
-use node_services::Protocol;
+use node_services::RunListener;
 use storage::engine::sim::SimDisk;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -67,7 +67,7 @@ pub(super) async fn start_with(engine: Arc<dyn EngineFactory>, clock: Arc<dyn Cl
         admin_hosts: Vec::new(),
     };
     let platform = Platform { net: Arc::new(TcpNet), clock, engine, formats: Formats::OURS };
-    let protocol: Option<Protocol> = Some(|context| Box::pin(async move { context.stop.stopped().await }));
+    let protocol: Option<RunListener> = Some(|context| Box::pin(async move { context.stop.stopped().await }));
     let protocols = Protocols { admin: protocol, kafka: protocol, amqp: protocol, ..Protocols::default() };
     Node::start(config, extras, platform, protocols).await.unwrap()
 }

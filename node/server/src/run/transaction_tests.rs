@@ -179,7 +179,7 @@ async fn a_new_producer_of_the_newer_protocol_begins_with_sequence_zero() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_that_waits_behind_a_refused_one_is_to_be_sent_again() {
+async fn a_batch_that_waits_behind_a_rejected_one_is_to_be_sent_again() {
     let node = serving(SimDisk::new(1)).await;
     let client = Client::new(&node, false).await;
     let again = Err(TransactionError::Unverified);

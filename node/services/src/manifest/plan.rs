@@ -85,7 +85,7 @@ impl Plan {
         }
         commit_configs(handles, caller, changes).await?;
         commit_steps(handles, caller, &routes).await?;
-        handles.cluster.metadata().spread(handles.image().version).await;
+        handles.cluster.metadata().await_on_all_nodes(handles.image().version).await;
         Ok(())
     }
 

@@ -21,11 +21,11 @@ use super::topics::{log_configs, plan_log_configs};
 
 pub fn describe(image: &Image, inventory: &mut Inventory) {
     for (name, vhost) in &image.topology.vhosts {
-        describe_vhost(image, name, vhost, inventory);
+        put_vhost(image, name, vhost, inventory);
     }
 }
 
-fn describe_vhost(image: &Image, vhost: &str, contents: &Vhost, inventory: &mut Inventory) {
+fn put_vhost(image: &Image, vhost: &str, contents: &Vhost, inventory: &mut Inventory) {
     let mut fields = json!(*contents.metadata);
     fields["name"] = json!(vhost);
     inventory.add(EntryKind::Vhost, fields);

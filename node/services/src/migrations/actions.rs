@@ -230,7 +230,7 @@ impl Action<'_> {
 
         let version = proposed?;
         self.image = self.cluster.image();
-        self.cluster.metadata().spread(version).await;
+        self.cluster.metadata().await_on_all_nodes(version).await;
         Ok(version)
     }
 }

@@ -75,7 +75,7 @@ async fn an_acknowledgement_of_a_record_that_the_member_does_not_hold_changes_no
 }
 
 #[tokio::test]
-async fn malformed_acknowledgements_are_refused_whole() {
+async fn malformed_acknowledgements_are_rejected_whole() {
     let (_queue, mut ann) = holding(&[]).await;
     let malformed: [(Range<i64>, &[i8]); 6] =
         [(1..1, &[ACCEPT]), (1..4, &[]), (1..4, &[ACCEPT, ACCEPT]), (1..4, &[5]), (1..4, &[-1]), (0..4, &[ACCEPT])];

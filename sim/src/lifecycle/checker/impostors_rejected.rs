@@ -8,7 +8,7 @@ use model::{GroupId, NodeId, StoreId};
 use storage::Owner;
 use storage::engine::sim::SimDisk;
 
-use crate::lifecycle::world::{Directory, World};
+use crate::lifecycle::world::{DataDirectory, World};
 
 const NAME: &str = "C7 ImpostorsRejected";
 
@@ -23,7 +23,7 @@ pub struct Impostor {
 
 impl Impostor {
     /// Call this before a process runs on `directory`, and while the original runs.
-    pub fn new(world: &World, directory: &Directory, reason: &'static str) -> Self {
+    pub fn new(world: &World, directory: &DataDirectory, reason: &'static str) -> Self {
         let mut log_ends = BTreeMap::new();
         for replica in world.host_of(directory.node).map(|host| world.replicas(host)).unwrap_or_default() {
             // A sole voter elects itself, and appends to its log without being admitted.

@@ -22,7 +22,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use crate::history::Partition;
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::heal_time;
 use crate::workload::now;
 
@@ -31,14 +31,14 @@ const ACTION_TIMEOUT: Duration = Duration::from_secs(5);
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Migrator {
-    pub calls: RoomCalls,
+    pub calls: ServiceCalls,
     epoch: Cell<u64>,
     rng: RefCell<SmallRng>,
     last_failure: RefCell<String>,
 }
 
 impl Migrator {
-    pub fn new(seed: u64, calls: RoomCalls) -> Self {
+    pub fn new(seed: u64, calls: ServiceCalls) -> Self {
         let rng = RefCell::new(SmallRng::seed_from_u64(seed ^ 0x316A));
         Self { calls, epoch: Cell::new(0), rng, last_failure: RefCell::default() }
     }

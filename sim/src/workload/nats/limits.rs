@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::client::{Client, Message};
 use super::{DUPLICATE_WINDOW, creation, streams, writing_end};
 use crate::history::nats::{AGE_MAX, Consumer, FADING, Fading, LIMITED_CONSUMERS, NEWS, PARCELS, PARCELS_BYTES_MAX};
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{NODES, heal_time};
 use crate::workload::{admin, now};
 
@@ -24,7 +24,7 @@ const IDLE: Consumer = Consumer { stream: NEWS, name: "idle", key: Some(UNUSED) 
 const RIVALS: [&str; 3] = ["rival-a", "rival-b", "rival-c"];
 
 /// Makes the streams, and publishes to `news` and `parcels`.
-pub async fn write(mut client: Client, of_parcels: Client, calls: RoomCalls) {
+pub async fn write(mut client: Client, of_parcels: Client, calls: ServiceCalls) {
     while !calls.succeeds(|handles| ready(handles.image().require(Level::V5).is_ok()).boxed()).await {
         if now() >= writing_end() {
             return;

@@ -80,7 +80,7 @@ impl Client {
             _ => String::new(),
         };
         if !error.is_empty() && self.history.borrow_mut().streams.errors.insert(error.clone()) {
-            self.history.borrow_mut().tell(now(), format!("the Redis door first answers: {error}"));
+            self.history.borrow_mut().tell(now(), format!("the Redis listener first answers: {error}"));
         }
         self.vanish();
         sleep(PAUSE).await;

@@ -26,7 +26,7 @@ use wire::kafka::batch::{Batch, BatchBuilder};
 
 use super::client::{self, Client};
 use super::{GIVE_UP, PADDING_BYTES, writing_end};
-use crate::operator::RoomCalls;
+use crate::operator::ServiceCalls;
 use crate::plan::{BEGIN_MS, NODES};
 use crate::workload::{SharedHistory, admin, now, subjects};
 
@@ -37,7 +37,7 @@ const REMOVED: i64 = 7;
 const PENDING: [i64; 2] = [2, 3];
 const TIME_MS: i64 = 1_000;
 
-pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
+pub async fn run(seed: u64, calls: ServiceCalls, history: SharedHistory) {
     let mut client = Client::new(history.clone(), SmallRng::seed_from_u64(seed ^ 0x10AD));
     let (copy, batches) = prepare();
     let has_subjects = seed % 2 == 1;

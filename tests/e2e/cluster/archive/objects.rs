@@ -56,7 +56,7 @@ fn a_missing_cut_or_changed_object_is_named_with_the_newest_intact_point_and_a_w
 }
 
 #[test]
-fn a_point_of_a_newer_format_or_with_a_path_or_huge_lengths_is_refused() {
+fn a_point_of_a_newer_format_or_with_a_path_or_huge_lengths_is_rejected() {
     let _room = together();
     let store = Directory::new();
     let place = store.place();

@@ -43,7 +43,7 @@ fn a_restored_topic_has_the_records_and_configs_of_the_backup() {
 }
 
 #[test]
-fn a_taken_name_is_refused_and_retention_is_named_or_turned_off() {
+fn a_taken_name_is_rejected_and_retention_is_named_or_turned_off() {
     let _room = together();
     let source = started(Servers::new(1, &[HASTY_RETENTION]));
     ok(&source, "topic create old --partitions 1", "");

@@ -51,7 +51,7 @@ fn problem(result: Result<Method, Error>) -> &'static str {
 }
 
 #[test]
-fn a_table_that_nests_too_deep_is_refused_before_login() {
+fn a_table_that_nests_too_deep_is_rejected_before_login() {
     let fits = start_ok(&nested(1_600));
     assert!((7_500..=frame::UNTUNED_FRAME_BYTES).contains(&fits.len()), "of the size that kills: {}", fits.len());
     assert_eq!(problem(decode(&fits)), "nested too deep");
@@ -147,7 +147,7 @@ fn tables_and_properties_leave_as_they_came() {
 }
 
 #[test]
-fn headers_with_unknown_flags_or_of_other_classes_are_refused() {
+fn headers_with_unknown_flags_or_of_other_classes_are_rejected() {
     let header = |class: u8, flags: &[u8]| {
         ContentHeader::decode([&[0, class, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5][..], flags].concat().into())
     };
@@ -159,7 +159,7 @@ fn headers_with_unknown_flags_or_of_other_classes_are_refused() {
 }
 
 #[test]
-fn a_malformed_frame_is_refused_at_its_first_wrong_byte() {
+fn a_malformed_frame_is_rejected_at_its_first_wrong_byte() {
     for first in [b'G', 0x16, b'A', 0, 4, 255] {
         let error = frame::next_frame(&mut BytesMut::from(&[first][..]), FRAME_BYTES).unwrap_err();
         assert_eq!(error.reply_code(), ReplyCode::FrameError, "{first}");
@@ -177,7 +177,7 @@ fn a_malformed_frame_is_refused_at_its_first_wrong_byte() {
 }
 
 #[test]
-fn another_protocol_is_refused_at_the_first_byte_that_differs() {
+fn another_protocol_is_rejected_at_the_first_byte_that_differs() {
     for cut in 0..8 {
         let mut buf = BytesMut::from(&frame::PROTOCOL_HEADER[..cut]);
         assert_eq!((frame::take_protocol_header(&mut buf), buf.len()), (Ok(false), cut));

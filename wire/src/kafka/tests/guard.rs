@@ -108,7 +108,7 @@ fn a_member_may_acknowledge_more_records_than_a_request_has_elements() {
 }
 
 #[test]
-fn bytes_after_the_end_are_let_be_and_nulls_are_refused() {
+fn bytes_after_the_end_are_let_be_and_nulls_are_rejected() {
     // What librdkafka 2.16 sends to ask for all topics at version 13: the request is the first four bytes.
     let librdkafka = AnyRequest::decode(ApiKey::Metadata, 13, Bytes::from_static(&[0, 0, 0, 0, 1, 0, 0]));
     let Ok(AnyRequest::Metadata(all)) = librdkafka else { panic!("{librdkafka:?}") };

@@ -70,7 +70,7 @@ fn the_largest_full_copy_fits_into_a_point() {
 }
 
 #[test]
-fn a_newer_format_and_impossible_lengths_are_refused() {
+fn a_newer_format_and_impossible_lengths_are_rejected() {
     let json = serde_json::to_string(&point()).unwrap();
     assert!(matches!(Point::decode(&name(), None, &object(2, "?")), Err(FormatError::Newer { format: 2, .. })));
     for (good, bad) in [

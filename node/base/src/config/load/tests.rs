@@ -93,7 +93,7 @@ fn extra_kafka_listeners_are_read_by_name_and_printed() {
 }
 
 #[test]
-fn a_wrong_extra_kafka_listener_is_refused_in_words() {
+fn a_wrong_extra_kafka_listener_is_rejected_in_words() {
     let eleven: Vec<String> = (1..=11).map(|port| format!("n{port}://127.0.0.1:{port}")).collect();
     let eleven = eleven.join(",");
     for (bind, advertise, words) in [

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_with_two_meanings_are_refused() {
+    fn forms_with_two_meanings_are_rejected() {
         let forms = "|soon|last|@x|@1700000000000000|01/02/2024|12:00|12:00:00|1 month|1,000|2023-02-30\
             |2023-11-14 12:00 CST|2023-11-14 10:00 PM|2023-11-14T12:00Z local|2023-10-29 02:30 Europe/Berlin";
         forms.split('|').for_each(|form| assert!(StartPosition::parse(form, NOW).is_err(), "{form}"));

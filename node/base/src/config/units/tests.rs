@@ -5,7 +5,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 use super::*;
 
 #[test]
-fn durations_are_read_or_refused() {
+fn durations_are_read_or_rejected() {
     for form in "5400000ms|5400 s|90m|090  min|1h30m|1h 30m|1.5H|1 hour, 30 minutes|PT90M".split('|') {
         assert_eq!(parse_duration(form), Ok(Duration::from_secs(5_400)), "{form}");
     }
@@ -20,7 +20,7 @@ fn durations_are_read_or_refused() {
 }
 
 #[test]
-fn sizes_are_read_or_refused() {
+fn sizes_are_read_or_rejected() {
     for (form, bytes) in [("7", 7), ("10MB", 10_000_000), ("10 m", 10 << 20), ("1.5Gi", 3 << 29), ("2 TiB", 2 << 40)] {
         assert_eq!(form.parse(), Ok(ByteSize(bytes)), "{form}");
     }

@@ -47,7 +47,7 @@ async fn members_meet() {
 }
 
 #[tokio::test]
-async fn strangers_are_refused_in_words() {
+async fn strangers_are_rejected_in_words() {
     let cases = [
         (directory(1, 10, Some("other")), Lane::Control, "belongs to cluster other"),
         (directory(1, 11, Some("c")), Lane::Append, "wiped or replaced"),
@@ -81,7 +81,7 @@ async fn a_member_that_moved_is_called_where_it_says_it_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
+async fn an_old_copy_of_a_disk_is_rejected_with_the_reason() {
     let disk = SimDisk::new(1);
     let write = |count| {
         let op = |_| Op::Put { table: Table::Meta, key: Bytes::from_static(b"key"), parts: Vec::new() };
@@ -225,7 +225,7 @@ async fn only_nodes_that_share_the_secret_can_connect() {
 }
 
 #[tokio::test]
-async fn a_caller_without_a_proof_of_its_own_is_refused() {
+async fn a_caller_without_a_proof_of_its_own_is_rejected() {
     let called = directory(2, 20, Some("c")).with_secret(Secret::new("a shared secret"));
     let caller = directory(1, 10, Some("c"));
     let (mut near, mut far) = Stream::pair();
@@ -247,7 +247,7 @@ async fn a_caller_without_a_proof_of_its_own_is_refused() {
 
 /// The relay hands on the openings, and then speaks TLS with each node by itself.
 #[tokio::test]
-async fn a_relay_between_two_nodes_is_refused() {
+async fn a_relay_between_two_nodes_is_rejected() {
     let with_secret = |node| directory_of(node).with_secret(Secret::new("a shared secret"));
     let (caller, called) = (with_secret(1), with_secret(2));
     let ((mut near, mut to_caller), (mut to_called, mut far)) = (Stream::pair(), Stream::pair());

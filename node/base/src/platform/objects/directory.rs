@@ -36,7 +36,7 @@ impl DirectoryStore {
     }
 
     /// Works on another thread, so that the caller's deadline holds even if a network file system hangs.
-    #[allow(clippy::disallowed_methods, reason = "this is the seam")]
+    #[allow(clippy::disallowed_methods, reason = "this implements the platform trait")]
     fn run<'a, T: Send + 'static>(
         &self,
         name: &'a str,

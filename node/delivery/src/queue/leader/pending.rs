@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_settlement_refused_for_lack_of_room_is_kept_for_a_retry() {
+    fn a_settlement_rejected_for_lack_of_room_is_kept_for_a_retry() {
         let mut pending = PendingCommit::default();
         pending.settle(3, Verdict::Accept);
         pending.settle(5, Verdict::Expire);

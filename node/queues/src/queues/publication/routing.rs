@@ -127,7 +127,8 @@ impl Publication {
         };
 
         // The deduplication key is a SHA-256 hash, so compute it only if a target queue might use it.
-        let heeds_keys = self.queues.topology().may_heed_keys(&queues) || self.queues.topology().may_heed_keys(&late);
+        let heeds_keys =
+            self.queues.topology().may_deduplicate(&queues) || self.queues.topology().may_deduplicate(&late);
         let key = if heeds_keys { self.key() } else { None };
         let options = PublishOptions { priority: headers.0.priority, delay_ms: None, ttl_ms, key, is_kept: false };
         let now_ms = self.queues.clock().stamp_ms();

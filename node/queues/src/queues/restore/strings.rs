@@ -13,14 +13,14 @@ use node_delivery::{StreamError, StringsState};
 use tokio::time::{Instant, sleep};
 
 use super::NotRestored;
-use crate::queues::QueueRestore;
+use crate::queues::StreamRestore;
 use crate::queues::streams::strings::creation;
 
 /// How long a restore waits for the log's leader to report the state of the log.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-impl QueueRestore {
+impl StreamRestore {
     /// Creates an empty log for the strings, and begins its load. Returns the id of the log's topic, or `None` in a dry
     /// run. The log rejects writes until the load ends.
     pub(super) async fn begin_strings(&self, outline: Outline, dry_run: bool) -> Result<Option<TopicId>, NotRestored> {

@@ -43,7 +43,7 @@ pub(crate) fn creation(replaces: Option<(TopicId, u64)>) -> PutStrings {
 
 impl StreamLogs {
     /// Looks up the log in this node's metadata image. The image may be stale, so `None` proves that no strings exist
-    /// only after a call to `check_image_anew`. If a restore replaces the log, operations on an earlier handle fail
+    /// only after a call to `check_image_now`. If a restore replaces the log, operations on an earlier handle fail
     /// with [`StreamError::Deleted`].
     pub fn strings_log(&self) -> Option<StreamHandle> {
         self.cluster.image.borrow().streams().strings().cloned().map(StreamHandle::from_queue)

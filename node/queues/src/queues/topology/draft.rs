@@ -185,7 +185,7 @@ impl QueueTopology {
     ///
     /// # Errors
     /// The caller lacks a permission.
-    pub fn try_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), Forbidden> {
+    pub fn authorize_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), Forbidden> {
         let change = self.as_committed(&command.vhost, command.change.clone());
         if self.has_vhost(&command.vhost) {
             self.cluster.access().authorize(caller, Run, TopologyCommand { vhost: command.vhost.clone(), change })?;

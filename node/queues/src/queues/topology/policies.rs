@@ -169,7 +169,7 @@ impl QueueTopology {
 
     /// Returns whether any of these queues might deduplicate messages, in which case a message needs a deduplication
     /// key. To avoid matching patterns, every policy with a deduplication window in the queue's virtual host counts.
-    pub fn may_heed_keys(&self, queues: &[Arc<Queue>]) -> bool {
+    pub fn may_deduplicate(&self, queues: &[Arc<Queue>]) -> bool {
         let image = self.cluster.image.borrow();
         let by_policy = |queue: &Queue| {
             let mut policies = image.topology.vhost(&queue.vhost).into_iter().flat_map(|vhost| vhost.policies.values());

@@ -6,7 +6,7 @@ use model::controller::Command;
 use model::controller::topology::{Queue, StreamSwitch};
 use model::named::Named;
 use node_cluster::access::{Caller, Run};
-use node_cluster::{NotSet, outcome};
+use node_cluster::{MetadataChangeError, outcome};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -52,13 +52,13 @@ impl QueueKind {
 
 impl QueueTopology {
     /// Enables or disables RabbitMQ streams for the whole cluster. Existing queues and streams do not change.
-    pub async fn switch_streams(&self, caller: &Caller, wanted: Streams) -> Result<(), NotSet> {
+    pub async fn switch_streams(&self, caller: &Caller, wanted: Streams) -> Result<(), MetadataChangeError> {
         let command = Command::SwitchStreams(Named(StreamSwitch { enabled: wanted.enabled }));
         let reply = self.cluster.metadata().control(self.cluster.access().authorize(caller, Run, command)?).await?;
         for result in outcome::each(reply.outcome)? {
             result?;
         }
-        self.cluster.metadata().spread(reply.version).await;
+        self.cluster.metadata().await_on_all_nodes(reply.version).await;
         Ok(())
     }
 

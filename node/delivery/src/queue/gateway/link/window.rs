@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn refused_messages_are_resent_in_order_after_the_last_response() {
+    async fn rejected_messages_are_resent_in_order_after_the_last_response() {
         let mut window = three_requests();
         window.pop();
         assert!(reject(&mut window).is_empty());

@@ -191,7 +191,7 @@ fn a_message_released_uncounted_is_no_longer_claimed_as_held() {
 }
 
 #[test]
-fn an_awaited_acknowledgement_is_open_until_its_commit_and_fails_for_a_refused_consumer() {
+fn an_awaited_acknowledgement_is_open_until_its_commit_and_fails_for_a_rejected_consumer() {
     let (mut state, number) = holding();
     let awaited = state.settle_awaited(number, 7, Verdict::Accept).expect("a consumer");
     let settling = state.take_settlements();

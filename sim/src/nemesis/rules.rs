@@ -85,17 +85,17 @@ mod tests {
     }
 
     #[test]
-    fn the_law_is_enforced() {
+    fn the_rules_are_enforced() {
         let down = act(8_000, Some(14_000), Fault::PowerLoss { node: 2 });
         let blow = act(12_500, None, Fault::Truncate { node: 2 });
-        let lawful = vec![down.clone(), blow.clone()];
-        assert_eq!(check(&Schedule::new(lawful.clone())), Ok(()));
+        let valid = vec![down.clone(), blow.clone()];
+        assert_eq!(check(&Schedule::new(valid.clone())), Ok(()));
         let breaches = [
             vec![blow.clone()],
             vec![act(9_000, Some(14_000), Fault::PowerLoss { node: 2 }), blow.clone()],
-            [lawful.clone(), vec![act(7_000, Some(8_100), Fault::Cut { from: 1, to: 3 })]].concat(),
-            [lawful.clone(), vec![act(5_500, None, Fault::SyncError { node: 1 })]].concat(),
-            [lawful, vec![act(13_000, None, Fault::DiskLoss { node: 1 })]].concat(),
+            [valid.clone(), vec![act(7_000, Some(8_100), Fault::Cut { from: 1, to: 3 })]].concat(),
+            [valid.clone(), vec![act(5_500, None, Fault::SyncError { node: 1 })]].concat(),
+            [valid, vec![act(13_000, None, Fault::DiskLoss { node: 1 })]].concat(),
             vec![down.clone(), blow, act(20_000, None, Fault::Move { nth: 1, to: vec![1, 2, 3] })],
             vec![
                 down,
