@@ -19,10 +19,10 @@ use tokio::time::{Instant, sleep};
 
 use super::{ConsumeError, QueueCounts, QueueTopology, TopologyFailure};
 
-/// How long a deletion waits for the number of pending dead letters to decrease. The timeout is long enough for a
-/// target queue to elect a new leader.
+/// How long the deletion of a queue waits for progress in sending the queue's dead letters to their target queues. The
+/// timeout is long enough for a target queue to elect a new leader.
 const LETTERS_STUCK: Duration = Duration::from_secs(5);
-/// The interval at which a waiting deletion counts the pending dead letters.
+/// The interval at which the deletion of a queue counts the dead letters that the queue has yet to send.
 const LETTERS_CHECK: Duration = Duration::from_millis(10);
 
 /// The conditions `if-unused` and `if-empty` of AMQP's `queue.delete`.
@@ -49,7 +49,7 @@ pub enum NotDeleted {
     Topology(#[from] TopologyFailure),
 }
 
-/// Deletes queues, after checking the client's conditions and waiting for pending dead letters.
+/// Deletes queues, after checking `if-unused` and `if-empty` and waiting until a queue has sent its dead letters.
 #[derive(Clone)]
 pub struct QueueDeletion {
     cluster: Cluster,
@@ -84,7 +84,8 @@ impl QueueDeletion {
             return Err(NotDeleted::NotEmpty(Arc::clone(queue)));
         }
 
-        // The caller has already been throttled above, so the node deletes the queue under its own identity.
+        // This function has already charged the caller's rate quota. Delete under the node's own identity, so that the
+        // caller is not throttled twice.
         self.delete_unconditionally(&Caller::owner(), queue).await?;
         Ok(counts.ready)
     }
@@ -102,8 +103,8 @@ impl QueueDeletion {
         Ok(self.topology.delete_this_queue(queue).await?)
     }
 
-    /// Refreshes the metadata image if `queue` is a JetStream stream or a bucket. A client of another node may just
-    /// have sealed the stream, which forbids its deletion.
+    /// Refreshes this node's copy of the cluster metadata if `queue` is a JetStream stream or a NATS key-value bucket.
+    /// A client of another node may just have sealed the stream (made it read-only), which forbids its deletion.
     pub(super) async fn learn_seal(&self, queue: &Queue) -> Result<(), TopologyFailure> {
         if queue.kind().has_subjects() && !Box::pin(self.cluster.check_image()).await {
             return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()));

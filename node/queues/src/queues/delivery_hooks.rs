@@ -24,8 +24,8 @@ impl Topology for Queues {
         self.topology().rules(queue).arguments
     }
 
-    /// Omits each queue that would complete a dead-letter cycle. Returns no queues if the dead-letter exchange is not
-    /// configured or does not exist.
+    /// Returns the queues that receive a dead letter from `queue`, except those that would complete a dead-letter
+    /// cycle. Returns no queues if the dead-letter exchange is not configured or does not exist.
     fn route_dead_letter(
         &self,
         queue: &Queue,
@@ -73,8 +73,8 @@ impl Queues {
         self.0.delivery.clone().supervise(Arc::new(self)).await;
     }
 
-    /// Serves a request from another node. A direct reply goes to a local mailbox, and `node_delivery` handles every
-    /// other request.
+    /// Serves a queue request from another node. A reply of RabbitMQ's direct reply-to goes to the requester's
+    /// in-memory mailbox on this node, and `node_delivery` handles every other request.
     pub fn serve_queue(
         &self,
         from: NodeId,

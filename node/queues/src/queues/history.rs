@@ -42,9 +42,10 @@ pub(super) mod tenants;
 
 /// The interval between two checks of the free disk space, or of the disk quotas.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay after a trim, which lets this node's replicas learn of the trim before the space is measured again.
+/// How long to wait after deleting queue history before measuring the disk space again, so that this node's replicas
+/// learn of the deletion first.
 const TRIM_DELAY: Duration = Duration::from_secs(3);
-/// The number of queues that are trimmed concurrently.
+/// The maximum number of queues whose history is deleted concurrently.
 const TRIMS_AT_ONCE: usize = 8;
 
 /// The result of trimming a queue.
@@ -95,8 +96,8 @@ impl QueueHistory {
         Self { cluster, log, delivery }
     }
 
-    /// Asks the queue's leader how many bytes of history each replica stores. A stream has no history, because its
-    /// messages are never settled.
+    /// Asks the queue's leader how many bytes of history (settled messages) each replica stores. A stream has no
+    /// history, because its messages are never settled.
     pub async fn bytes(&self, queue: &Queue) -> Result<u64, PeerCallError> {
         if queue.is_stream() {
             return Ok(0);
@@ -104,7 +105,8 @@ impl QueueHistory {
         self.cluster.call_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
     }
 
-    /// Serves the request that [`Self::bytes`] sends. Fails unless this node leads the queue.
+    /// Returns the bytes of settled messages in the queue's log, in response to the request that [`Self::bytes`] sends.
+    /// Fails unless this node leads the queue.
     #[doc(hidden)]
     pub fn bytes_here(&self, queue: GroupId) -> Result<u64, RemoteError> {
         Ok(self.log.current_leader(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
@@ -137,7 +139,8 @@ impl QueueHistory {
             match self.delivery.consumers().cursors_of(&Permit::node(StreamHandle::from_queue(Arc::clone(queue)))).await
             {
                 Ok(cursors) if !cursors.is_empty() => return Err(NotTrimmed::Shared("the queue has named cursors")),
-                // Named cursors cannot exist below the storage level that introduces them.
+                // `StreamError::Level` means that the cluster's `storage.version` is too low for named cursors (such as
+                // Redis consumer groups), so the queue has none.
                 Ok(_) | Err(StreamError::Level(_)) => {}
                 Err(_) => return Err(NotTrimmed::GroupsUnknown),
             }
@@ -197,8 +200,8 @@ impl QueueHistory {
         Some(())
     }
 
-    /// Returns the stretches of history on this node that may be deleted automatically. The caller must still exclude
-    /// the topics on which a consumer group has committed offsets.
+    /// Returns the log ranges on this node whose settled messages may be deleted automatically. The caller must still
+    /// exclude the topics on which a consumer group has committed offsets, because that group may still read them.
     fn reclaimable(&self, image: &Image) -> Vec<(TopicId, History)> {
         let mut stretches = Vec::new();
         if image.configs().broker_value(RECLAIM_HISTORY, Some(self.cluster.node_id())) != "true" {
@@ -292,7 +295,8 @@ fn has_chosen_retention(image: &Image, topic: TopicId) -> bool {
     is_set || !image.configs().cleans_up_by("delete", topic, None)
 }
 
-/// Selects the oldest stretches that together free `bytes`. Returns the offset up to which each topic must be trimmed.
+/// Selects the oldest ranges of settled messages that together free `bytes`. Returns the offset up to which each topic
+/// must be trimmed.
 fn oldest(mut stretches: Vec<(TopicId, History)>, mut bytes: u64) -> BTreeMap<TopicId, i64> {
     stretches.sort_by_key(|(_, stretch)| stretch.newest_ms);
 
@@ -304,8 +308,9 @@ fn oldest(mut stretches: Vec<(TopicId, History)>, mut bytes: u64) -> BTreeMap<To
         let end = ends.entry(topic).or_insert(stretch.end);
         *end = stretch.end.max(*end);
 
-        // A pinned stretch is freed only if compaction relocates the unsettled messages in or before it. Compaction may
-        // skip that work, so these bytes do not count, and newer history is deleted as well.
+        // A log range is pinned if an unsettled message lies in or before it. Its space is freed only if compaction
+        // relocates that message, which may not happen. Its bytes therefore do not count as freed, and newer ranges are
+        // selected as well.
         if !stretch.is_pinned {
             bytes = bytes.saturating_sub(stretch.bytes);
         }

@@ -52,18 +52,18 @@ pub struct PublishRequest {
     /// message that will be rejected.
     pub body: Bytes,
     pub body_bytes: u64,
-    /// The mailbox in which the publisher receives direct replies, if it has one.
+    /// The address at which the publisher receives replies through RabbitMQ's direct reply-to, if it uses that feature.
     pub mailbox: Option<ReplyAddress>,
-    /// Set if the publisher gets no confirm, and so would not learn of a failure. The node then resends the message for
-    /// as long as the caller awaits the outcome.
+    /// Set if the publisher gets no confirm, and so would not learn of a failure. After a failed attempt, the node then
+    /// resends the message to the queue's leader for as long as the calling code awaits the outcome.
     pub unconfirmed: bool,
-    /// Set if no error can reach the publisher. An attempt with an unknown outcome is then repeated, although that can
-    /// store the message twice.
+    /// Set if no error can reach the publisher, as on an AMQP channel without confirms or transactions. The node then
+    /// resends a message whose outcome is unknown, although the queue may store the message twice.
     pub allows_duplicate: bool,
 }
 
 impl PublishRequest {
-    /// Creates the request of a publisher that waits for the outcome and has no mailbox for direct replies.
+    /// Creates the request of a publisher that waits for the outcome and does not use RabbitMQ's direct reply-to.
     pub fn new(
         caller: &Caller,
         vhost: &str,
@@ -106,7 +106,8 @@ pub enum InvalidMessage {
     /// Consumers trust the property `user_id`, so it must name the authenticated user.
     #[error("user_id property set to '{claimed}' but {}", login(.user.as_deref()))]
     UserId { claimed: String, user: Option<String> },
-    /// The property `reply_to` requests a direct reply, but the publisher does not consume from the reply pseudo-queue.
+    /// The property `reply_to` requests a direct reply, but the publisher does not consume from
+    /// `amq.rabbitmq.reply-to`.
     #[error("fast reply consumer does not exist")]
     NoMailbox,
     /// The property `expiration` is not a valid number of milliseconds.
@@ -171,7 +172,8 @@ impl Queues {
         let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;
         check_copies(&properties)?;
 
-        // A publisher can supply its own `x-death` header. Record that this cluster has added none of its entries.
+        // `new_deaths` counts the `x-death` entries that this cluster has added, to tell them from entries that the
+        // publisher supplied. The count starts at 0, and is kept only if the publisher sent an `x-death` header.
         let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
         let blind_keys = keys_in(&properties, "BCC");
         let mut content = Content {
@@ -255,8 +257,8 @@ impl Publication {
     }
 }
 
-/// If `reply_to` names the reply pseudo-queue, replaces it with the address of the publisher's mailbox. Returns whether
-/// the property was replaced.
+/// If the property `reply_to` is `amq.rabbitmq.reply-to`, replaces it with the address at which the publisher receives
+/// direct replies. Returns whether the property was replaced.
 fn address_reply(properties: &mut Properties, mailbox: Option<ReplyAddress>) -> Result<bool, InvalidMessage> {
     if properties.reply_to.as_ref().is_none_or(|to| **to != *PSEUDO_QUEUE.as_bytes()) {
         return Ok(false);
@@ -289,7 +291,7 @@ fn without_blind_copies(properties: &mut Properties) -> bool {
     };
     let kept = headers.iter().filter(|(name, _)| **name != *b"BCC");
     let kept = kept.fold(TableBuilder::default(), |table, (name, value): (ShortStr, Value)| table.put(&*name, &value));
-    // Building the table cannot fail, because it is smaller than the original table.
+    // Building the header table without `BCC` cannot exceed the size limit, because the original table was larger.
     properties.headers = kept.build().ok();
     true
 }

@@ -61,7 +61,7 @@ impl Queues {
     pub async fn seek(&self, queue: &Permit<Read, Arc<Queue>>, to: SeekTo) -> Result<QueueChange, NotSought> {
         require_cursor(queue)?;
         let queues = self.delivery().queues();
-        // The request for the counts also waits until the queue has a leader, which the following steps need.
+        // Requesting the message counts also waits until the queue has a leader, which the seek needs.
         let before = queues.counts(queue).await?;
 
         // The leader would silently treat an offset past the end of the log as the end, so reject such an offset here.

@@ -33,9 +33,10 @@ const HELD_MAX: u64 = 256;
 const REDRIVE_TIME: Duration = Duration::from_secs(15);
 /// A redrive ends if it receives no message for this long. Other consumers have probably taken the remaining messages.
 const SILENCE: Duration = Duration::from_secs(2);
-/// How long to wait for the source queue's counts to reflect the acknowledgements of the moved messages.
+/// How long a redrive waits at its end for the source queue's message counts to show that the moved messages are gone.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// The interval at which the source queue's counts are polled.
+/// The interval at which a redrive polls the source queue's message counts while it waits for them to show the moved
+/// messages as gone.
 const AGAIN: Duration = Duration::from_millis(20);
 
 /// The result of a redrive.
@@ -51,8 +52,8 @@ pub struct Redriven {
     pub stayed: BTreeMap<String, u64>,
 }
 
-/// The reason why a message stays in the source queue. The error texts are the keys of [`Redriven::stayed`], which
-/// scripts depend on.
+/// The reason why a redrive leaves a message in the source queue. Scripts depend on these error texts, because they are
+/// the keys of [`Redriven::stayed`].
 #[derive(Debug, thiserror::Error)]
 enum NotMoved {
     #[error("the message cannot be read")]
@@ -128,8 +129,8 @@ impl Queues {
 }
 
 impl Redrive<'_> {
-    /// Consumes and moves messages until `wanted` messages have been handled, no more messages arrive, or the redrive
-    /// reaches one of its limits.
+    /// Consumes and moves messages until `wanted` messages have been handled, no more messages arrive, `REDRIVE_TIME`
+    /// has passed, or `HELD_MAX` messages could not be moved.
     async fn run(&mut self, wanted: u64, max_rate: Option<u32>) -> Result<(), ConsumeError> {
         let credit = u32::try_from(wanted.min(HELD_MAX)).unwrap_or(u32::MAX);
         let spec = ConsumerSpec { credit, max_rate, ..ConsumerSpec::default() };
@@ -207,8 +208,8 @@ impl Redrive<'_> {
         let target = access.authorize(self.caller, Write, target)?;
         let batch = content.to_batch(self.queues.clock().stamp_ms())?;
         let priority = content.properties.read().priority;
-        // With `is_kept`, a full target queue does not dead-letter a message that it rejects. The message stays in the
-        // source queue.
+        // `is_kept` tells a full target queue not to dead-letter the message when it rejects it, because the message
+        // then stays in the source queue.
         let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
         Ok((target, Message { batch, options, unconfirmed: false, allows_duplicate: false }))
     }

@@ -100,7 +100,8 @@ pub(super) struct Replies(Mutex<BTreeMap<u128, Slot>>);
 /// The sending side of a mailbox.
 struct Slot {
     replies: mpsc::UnboundedSender<Reply>,
-    /// Holds one permit for each free byte of the mailbox, which bounds the channel.
+    /// One semaphore permit for each free byte of the mailbox. The permits limit the otherwise unbounded channel
+    /// `replies`.
     room: Arc<Semaphore>,
 }
 
@@ -109,14 +110,15 @@ impl Replies {
         self.0.lock()
     }
 
-    /// Puts a reply into the local mailbox that has this secret. If `batch` is `None`, only checks that the mailbox
-    /// exists.
+    /// Puts a reply into the mailbox on this node whose address contains `secret`. If `batch` is `None`, only checks
+    /// that the mailbox exists.
     pub(super) fn put(&self, secret: u128, batch: Option<Bytes>) -> Response {
         let slots = self.slots();
         let Some(slot) = slots.get(&secret) else { return Response::NotHere };
         let Some(batch) = batch else { return Response::Done };
 
-        // A reply counts as at most the mailbox's capacity, so that an empty mailbox accepts a reply of any size.
+        // Count an oversized reply as only `MAILBOX_BYTES_MAX` bytes, so that an empty mailbox accepts a reply of any
+        // size.
         let bytes = batch.len().clamp(REPLY_BYTES, MAILBOX_BYTES_MAX) as u32;
         let Ok(room) = slot.room.clone().try_acquire_many_owned(bytes) else { return Response::Full };
         match slot.replies.send(Reply { batch, _room: room }) {
@@ -150,7 +152,7 @@ impl ReplyOutcome {
 }
 
 impl Queues {
-    /// Opens a mailbox on this node.
+    /// Opens an in-memory mailbox on this node, in which one requester receives its direct replies.
     pub fn open_mailbox(&self) -> Mailbox {
         let (replies, inbox) = mpsc::unbounded_channel();
         let address = ReplyAddress { node: self.node_id(), secret: rand::random() };
@@ -171,7 +173,8 @@ impl Queues {
 
         let queues = self.clone();
         let since = Instant::now();
-        // A reply belongs to no queue. The receiver ignores the Raft group, so the controller's id is a placeholder.
+        // A queue request between nodes must name a Raft group, but a direct reply belongs to no queue. The receiving
+        // node ignores the group, so the controller's group id serves as a placeholder.
         let request = Request::Reply(to.secret);
         let send = move || {
             queues.delivery().send_request(

@@ -31,8 +31,8 @@ use super::{Declaration, QueueTopology, StreamDeclaration, StreamLogs, TopologyF
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestoreRequest {
-    /// The id of the cluster that the caller has reached over the Kafka protocol. The restore fails if this node
-    /// belongs to a different cluster.
+    /// The id of the cluster that `flotilla restore` has reached over the Kafka protocol. The restore fails if this
+    /// node belongs to a different cluster.
     pub cluster_id: String,
     pub stream: StreamDeclaration,
     pub outline: Outline,
@@ -46,10 +46,10 @@ pub struct RestorePlan {
     pub topic: String,
     /// The id of the stream's topic, or `None` in a dry run.
     pub topic_id: Option<String>,
-    /// The subjects that the restored stream does not get, each mapped to the existing stream whose subjects overlap
-    /// it.
+    /// The NATS subjects that the restored stream does not get, because they overlap the subjects of an existing
+    /// stream. Maps each such subject to the name of that existing stream.
     pub unbound: BTreeMap<String, String>,
-    /// The age at which the stream's limits or its policy delete messages. Always `None` in a dry run.
+    /// The age at which the restored stream's limits or its policy delete messages. Always `None` in a dry run.
     pub max_age_ms: Option<i64>,
 }
 
@@ -88,8 +88,8 @@ impl StreamRestore {
         Self { cluster, delivery, topology, streams }
     }
 
-    /// Validates the request and, unless it is a dry run, creates the stream. The stream rejects publishers until
-    /// [`LoadStep::End`].
+    /// Validates a restore request and, unless it is a dry run, creates the stream. The stream rejects publishers until
+    /// the last step of the restore, [`LoadStep::End`].
     pub async fn begin(&self, caller: &Caller, request: RestoreRequest) -> Result<RestorePlan, NotRestored> {
         let RestoreRequest { cluster_id, mut stream, outline, dry_run } = request;
         let (vhost, name) = (stream.vhost.clone(), stream.name.clone());
@@ -133,7 +133,8 @@ impl StreamRestore {
         Ok(RestorePlan { topic: topic.name.clone(), topic_id: Some(id.to_string()), unbound, max_age_ms })
     }
 
-    /// Creates the stream, puts its log into the loading state, and returns the id of its topic.
+    /// Creates the stream to restore, and makes its log reject publishers while the backup is loaded. Returns the id of
+    /// the stream's topic.
     async fn create_loading(
         &self,
         caller: &Caller,
@@ -142,8 +143,8 @@ impl StreamRestore {
         name: &str,
         outline: Outline,
     ) -> Result<TopicId, NotRestored> {
-        // Create a JetStream stream without its subjects, and add them once the load has begun. Otherwise, the stream
-        // could capture a published message first, and could then not be loaded.
+        // Create a JetStream stream without its subjects, and add them once its log rejects publishers. Otherwise, the
+        // stream could capture a published message first, and a backup can be loaded only into an unused log.
         let mut listening: Option<PutStream> = None;
         if let TopologyChange::PutStream(Named(put)) = &mut creation {
             listening = Some(put.clone());
@@ -164,7 +165,8 @@ impl StreamRestore {
     async fn begin_load(&self, queue: &Arc<Queue>, outline: Outline) -> Result<(), NotRestored> {
         let stream = Permit::node(StreamHandle::from_queue(queue.clone()));
         match self.delivery.streams().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
-            // Only an unused log can be loaded, so a client has written to the new stream first.
+            // A backup can be loaded only into an unused log, so this rejection means that a client has already written
+            // to the new stream.
             Err(StreamError::Refused(_)) => Err(NotRestored::Taken(queue.name.clone())),
             begun => Ok(begun?),
         }

@@ -101,8 +101,8 @@ impl StreamLogs {
         stream.map(Some).ok_or_else(|| KeyError::NoStream(key.to_owned()))
     }
 
-    /// Lists every log that a key can name: the streams and queues of the virtual host `/`, and the plain topics with
-    /// one partition.
+    /// Lists every log that a Redis key can name: the streams and queues of the virtual host `/`, and the plain topics
+    /// with one partition.
     pub fn list(&self) -> Vec<StreamHandle> {
         let image = self.cluster.image();
         let single = image.visible_topics().filter(|topic| topic.partitions.len() == 1);

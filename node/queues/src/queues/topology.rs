@@ -2,10 +2,10 @@
 //! *topology*.
 //!
 //! All nodes must agree on the topology, but routing a message must not need a request to another node. Every change is
-//! therefore a command to the controller, whereas lookups and routing read the node's own metadata image.
-//! [`QueueTopology`] converts a change to the form that the cluster's storage level allows, authorizes it, and proposes
-//! it. One command creates both a queue and its topic. When the call returns, the change is in this node's image, and
-//! in the image of every other live node that responded in time.
+//! therefore a command to the controller, whereas lookups and routing read the node's own copy of the metadata, its
+//! *image*. [`QueueTopology`] converts a change to the variant that the cluster's `storage.version` allows, authorizes
+//! it, and proposes it. One command creates both a queue and its topic. When the call returns, the change is in this
+//! node's image, and in the image of every other live node that responded in time.
 //!
 //! If the controller rejects a change, nothing has changed. If the controller is unavailable, the outcome is unknown;
 //! declarations are idempotent, so the client can retry. The declaration of an existing queue can race with the
@@ -69,8 +69,8 @@ const DECLARATION_ATTEMPTS: usize = 5;
 /// The result of a queue declaration: the new or existing queue, and its message counts.
 pub struct DeclaredQueue {
     pub queue: Arc<Queue>,
-    /// An error means that the queue's leader has not renewed the queue. The queue may then be deleted as unused, so
-    /// the client must not be told that the declaration succeeded.
+    /// The queue's message counts. An error means that the queue's leader has not postponed the queue's expiry. The
+    /// queue may then be deleted as unused, so the client must not be told that the declaration succeeded.
     pub counts: Result<QueueCounts, ConsumeError>,
 }
 
@@ -93,8 +93,8 @@ impl From<Error> for TopologyFailure {
     }
 }
 
-/// Appends advice to the error for a queue whose name belongs to a topic with several partitions. The advice is added
-/// here because the controller's text is the result of a replicated command, and must be the same in every release.
+/// Appends advice to the error for a queue whose name belongs to a topic with several partitions. The controller cannot
+/// add the advice itself: its error text is the result of a replicated command, and must be the same in every release.
 fn with_remedy(mut failure: TopologyFailure) -> TopologyFailure {
     if let TopologyFailure::Refused(TopologyError::Precondition(why)) = &mut failure
         && why.ends_with("a single partition can be a queue")
@@ -128,8 +128,8 @@ impl QueueTopology {
         Owner { node: self.cluster.node_id(), boot: self.cluster.peers.directory().boot(), connection }
     }
 
-    /// Creates a queue with its topic, or renews the queue if it exists. If `name` is empty, the server generates a
-    /// name.
+    /// Creates a queue with its topic. If the queue exists, postpones its automatic deletion as unused. If `name` is
+    /// empty, the server generates a name.
     ///
     /// # Errors
     /// The declaration is rejected, the controller is unreachable, or the leader of an expiring or auto-delete queue is
@@ -148,7 +148,7 @@ impl QueueTopology {
 
     /// Declares a queue like [`Self::declare_queue`], and also returns its message counts. If the queue is being
     /// deleted, the declaration waits for the deletion and creates a new queue. If `wants_counts` is false, the counts
-    /// are zero unless the queue needs a renewal.
+    /// are zero, except for an existing queue that is auto-delete or has an expiry.
     ///
     /// # Errors
     /// The declaration is rejected, or the controller is unreachable.
@@ -188,8 +188,8 @@ impl QueueTopology {
         let topic = random_topic_id();
         let name = if server_named { format!("{GENERATED}{topic}") } else { name.to_owned() };
 
-        // This node decides permanently whether the declaration creates a stream or an ordinary queue. The decision
-        // depends on the cluster's streams setting, so the metadata image must be up to date.
+        // The queue type `stream` creates a stream only if streams are enabled in the cluster, and otherwise an
+        // ordinary queue. This node makes that permanent decision, so its metadata must be up to date.
         let may_be_stream = self.cluster.image().streams().has_stream_type(vhost, &spec)
             && self.cluster.image().require(Level::V4).is_ok();
         if may_be_stream && self.queue(vhost, &name).is_none() {
@@ -200,9 +200,10 @@ impl QueueTopology {
         }
 
         let new = NewQueue { name: name.clone(), spec: spec.clone(), topic, server_named };
-        // To save a round trip, ask an existing queue for its counts while the controller handles the declaration. An
-        // expiring or auto-delete queue is instead renewed afterward: it could expire while the controller decides, and
-        // a rejected declaration must not renew it.
+        // To save a round trip, ask an existing queue for its message counts while the controller handles the
+        // declaration. An expiring or auto-delete queue is asked only afterward, with a request that also postpones its
+        // deletion: the queue could expire while the controller decides, and a rejected declaration must not keep it
+        // alive.
         let known = self.queue(vhost, &name).filter(|known| wants_counts && !self.is_deleted_when_unused(known));
         let gateway = self.delivery.queues();
         let counting = OptionFuture::from(known.as_ref().map(|known| gateway.counts(known)));
@@ -211,17 +212,19 @@ impl QueueTopology {
 
         let Some(queue) = self.queue(vhost, &name) else { return Ok(None) };
         self.warn_unless_stream(&queue);
-        // The controller does not compare `x-ordered-by`, and a concurrent declaration may have created the queue with
-        // a different value.
+        // Reject the declaration if the queue has a different value for the argument `x-ordered-by`. The controller
+        // does not compare that argument, and a concurrent declaration may have created the queue first.
         queue.check_same_order(&spec)?;
 
-        // A queue that this attempt has created is empty, and the client need not wait for its first leader.
+        // A queue that this declaration has just created is empty, so return zero counts without waiting for the queue
+        // to elect a leader.
         let is_new = queue.topic == topic;
         if is_new || !(wants_counts || self.is_deleted_when_unused(&queue)) {
             return Ok(Some(DeclaredQueue { queue, counts: Ok(QueueCounts::default()) }));
         }
 
-        // The counts that were requested above are valid only if the queue has not been replaced in the meantime.
+        // The message counts that were requested during the declaration are valid only if the queue has not been
+        // replaced in the meantime.
         let is_same = known.is_some_and(|known| Arc::ptr_eq(&known, &queue));
         let counts = match counted {
             Some(counts) if is_same && !self.is_deleted_when_unused(&queue) => counts,
@@ -230,7 +233,8 @@ impl QueueTopology {
         let counts = match counts {
             Err(ConsumeError::NotFound) if planted::is(Bug::ExpiredQueueDeclared) => Ok(QueueCounts::default()),
             Err(ConsumeError::NotFound) => return Ok(None),
-            // This queue needs no renewal, so the declaration succeeds even if the leader does not respond.
+            // This queue is never deleted as unused, so its leader need not learn of the declaration. Succeed with zero
+            // counts even if the leader does not respond.
             Err(_) if !self.is_deleted_when_unused(&queue) => Ok(QueueCounts::default()),
             counts => counts,
         };
@@ -292,7 +296,8 @@ impl QueueTopology {
         self.change(caller, vhost, TopologyChange::DeleteExchange { name, if_unused }).await
     }
 
-    /// Binds a queue or an exchange to an exchange. The built-in exchange `amq.nats` is created by its first binding.
+    /// Binds a queue or an exchange to an exchange. The built-in exchange `amq.nats`, which receives the messages
+    /// published to NATS subjects, is created by its first binding.
     ///
     /// # Errors
     /// The binding is rejected, or the controller is unreachable.
@@ -355,8 +360,8 @@ impl QueueTopology {
         self.propose(caller, command).await
     }
 
-    /// Predicts from this node's metadata image in which form `commit` would commit a change, so that a preview can
-    /// check the permissions for that form.
+    /// Predicts which variant of a queue declaration `commit` would commit: the one that takes over an existing topic,
+    /// or the one that cannot. The variants need different permissions, which a dry run checks.
     fn as_committed(&self, vhost: &str, change: TopologyChange) -> TopologyChange {
         if self.takes_topic(vhost, &change) { change } else { change.apart().unwrap_or(change) }
     }
@@ -368,8 +373,8 @@ impl QueueTopology {
 
     /// Adds a virtual host for a user. As in RabbitMQ, the user who creates a virtual host gets all permissions in it.
     async fn add_own_vhost(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
-        // With a stale image, an existing virtual host could appear to be new, and the caller would get all permissions
-        // in it.
+        // Refresh this node's metadata first. With stale metadata, an existing virtual host could appear to be new, and
+        // the caller would get all permissions in it.
         self.refresh().await?;
         let new = Some(command.vhost.clone()).filter(|vhost| !self.has_vhost(vhost));
         let version = self.propose(caller, command).await?;
@@ -419,8 +424,8 @@ impl QueueTopology {
         self.change(caller, name, TopologyChange::AddVhost).await
     }
 
-    /// Creates a virtual host if it does not exist, and sets its metadata. Below storage level 3, the metadata is
-    /// discarded.
+    /// Creates a virtual host if it does not exist, and sets its description, tags and default queue type. These are
+    /// discarded while the cluster's `storage.version` is below 3.
     ///
     /// # Errors
     /// The change is rejected, or the controller is unreachable.

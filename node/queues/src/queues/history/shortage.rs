@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use storage::engine::DiskUsage;
 
-/// How long to wait for a busy storage engine to measure recent deletions, whose size is unknown until then.
+/// How long a node that is low on disk space postpones deleting queue history while the storage engine is reclaiming
+/// space. The engine needs this time to measure how much its recent deletions will free.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long deleted data counts as free space. There is no timeout while the storage engine is reclaiming at least the
-/// whole amount that must be free.
+/// How long a node that is low on disk space counts deleted but not yet reclaimed data as free space. The timeout does
+/// not apply while the storage engine is reclaiming enough to reach the free-space target by itself.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One measurement of a disk that is nearly full.
@@ -53,12 +54,13 @@ mod tests {
 
     const WANTED_FREE: u64 = 150;
 
-    /// A disk that lacks 100 bytes.
+    /// Returns a measurement of a disk whose free space is 100 bytes below `WANTED_FREE`.
     fn sample(reclaimable: u64, is_reclaiming: bool) -> Sample {
         Sample { disk: DiskUsage { used: 1_000, free: 50, reclaimable, is_reclaiming }, unpurged: 0 }
     }
 
-    /// The decisions at the start of a shortage, and after each of the two timeouts.
+    /// Returns the bytes of history to delete when a disk shortage begins, after `COUNT_TIMEOUT`, and after
+    /// `RECLAIM_TIMEOUT`.
     fn over_time(samples: [Sample; 2]) -> [u64; 3] {
         [Duration::ZERO, COUNT_TIMEOUT, RECLAIM_TIMEOUT].map(|waited| bytes_to_delete(WANTED_FREE, samples, waited))
     }

@@ -14,19 +14,21 @@ use tokio::time::sleep;
 use super::{CHECK_INTERVAL, TRIM_DELAY};
 use crate::queues::QueueHistory;
 
-/// History is deleted when a tenant uses more than this percentage of its quota. The value is below the threshold of
-/// the health warning, so that deletable history does not trigger the warning.
+/// A tenant's queue history (settled messages) is deleted when the tenant uses more than this percentage of its disk
+/// quota. The value is below the threshold of the health warning about disk quotas, so that deletable history does not
+/// trigger that warning.
 const RECLAIM_PERCENT: u64 = 70;
 
-/// An amount of one tenant's history, and the topics that contain it.
+/// A number of bytes of settled messages in one tenant's queues, and the topics of those queues.
 #[derive(Default)]
 struct TenantHistory {
     topics: BTreeSet<TopicId>,
     bytes: u64,
 }
 
-/// Returns how many bytes this node deletes of a tenant's usage above `RECLAIM_PERCENT`. All nodes see the same excess,
-/// so each node deletes only a share, in proportion to the history of the queues that it leads (`led_bytes`).
+/// Returns how many bytes of queue history this node deletes to bring a tenant down to `RECLAIM_PERCENT` of its disk
+/// quota. All nodes see the same excess, so each node deletes only a share, in proportion to the history of the queues
+/// that it leads (`led_bytes`).
 fn share_of_excess(usage: DiskQuotaUsage, led_bytes: u64) -> u64 {
     let excess = u128::from(usage.bytes_above(RECLAIM_PERCENT));
     let share = (excess * u128::from(led_bytes)).div_ceil(u128::from(usage.used_bytes));

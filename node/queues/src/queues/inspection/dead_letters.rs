@@ -14,8 +14,8 @@ use crate::queues::{PEEK_MAX, PeekState, QueueInspection};
 
 impl QueueInspection {
     /// Examines up to `count` ready messages at the start of the queue, and counts them by the queue that dead-lettered
-    /// them. The key `None` counts the messages that are not dead letters. The result is empty for a stream, which
-    /// cannot be redriven.
+    /// them. The key `None` counts the messages that are not dead letters. The result is empty for a stream, because
+    /// dead letters cannot be moved out of a stream.
     pub async fn origins(
         &self,
         queue: &Arc<Queue>,
@@ -58,13 +58,14 @@ impl QueueInspection {
         targets
     }
 
-    /// Asks all live nodes for the pairs of logs between which dead letters have been sent.
+    /// Asks all live nodes which logs have sent dead letters to which other logs, and returns the (source, target)
+    /// pairs.
     pub async fn dead_letter_routes(&self) -> Vec<DeadLetterRoute> {
         self.cluster.call_all(DeadLetterRoutes {}).await.concat()
     }
 
-    /// Returns the dead-letter routes whose target log this node leads. A target's replicated state records the sources
-    /// of its dead letters.
+    /// Returns the (source, target) pairs of logs between which dead letters have been sent, for the targets that this
+    /// node leads. A target's replicated state records the sources of its dead letters.
     #[doc(hidden)]
     pub fn dead_letter_routes_here(&self) -> Vec<DeadLetterRoute> {
         let mut routes = Vec::new();

@@ -51,7 +51,8 @@ impl EntryForm {
         }
     }
 
-    /// Returns the protocol's own term for a named cursor: a Redis consumer group or a JetStream consumer.
+    /// Returns the word that the protocol uses for a group of consumers that share a position in the stream: `group` in
+    /// Redis, and `consumer` in JetStream.
     pub fn cursor_noun(self) -> &'static str {
         match self {
             Self::Redis => "group",
@@ -68,8 +69,8 @@ pub struct EntryQuery<'a> {
     pub from: Option<i64>,
     pub newest_first: bool,
     pub limit: usize,
-    /// A subject or a bucket's key to match, which may contain wildcards. Without a filter, a bucket shows only the
-    /// latest revision of each key.
+    /// A NATS subject, or a key of a key-value bucket, that the entries must match. The filter may contain wildcards.
+    /// Without a filter, a bucket shows only the latest revision of each key.
     pub filter: Option<&'a str>,
 }
 
@@ -107,7 +108,8 @@ pub struct EntryPage {
 }
 
 impl EntryReport {
-    /// Converts a stored entry to its report. Returns `None` for a kind of log that has no [`EntryForm`].
+    /// Converts a stored entry to the form that operators see. Returns `None` unless the log is a Redis stream, a
+    /// JetStream stream or a NATS key-value bucket.
     pub(super) fn of(queue: &Queue, entry: &StreamEntry) -> Option<Self> {
         let form = EntryForm::of(queue.kind())?;
         let record = &entry.record;
@@ -159,7 +161,7 @@ impl EntryReport {
         }
     }
 
-    /// Formats the fields as `name=value` pairs, separated by spaces.
+    /// Formats a Redis entry's fields or a NATS message's headers as `name=value` pairs, separated by spaces.
     pub fn fields_text(&self) -> String {
         let mut each: Vec<_> = self.fields.iter().map(|field| format!("{}={}", field.name, field.value)).collect();
         if self.more_fields > 0 {
@@ -285,7 +287,8 @@ impl QueueInspection {
     ) -> Result<bool, StreamError> {
         let offset = entry.position.offset;
         let key = entry.subject(stream.name()).into_owned();
-        // A client of another protocol can write a key such as `*`, which the search would interpret as a wildcard.
+        // A client of a protocol other than NATS can write a key such as `*`. The search for a later revision would
+        // interpret that key as a wildcard, so treat the entry as the latest revision.
         if subject::has_wildcard(&key) {
             return Ok(false);
         }
@@ -302,7 +305,7 @@ impl QueueInspection {
     }
 
     /// Returns the entries at the given offsets, and omits those that are deleted. This uses a search instead of an
-    /// ordinary read, because the traffic charts count ordinary reads as consumed messages.
+    /// ordinary read, because the traffic metrics count ordinary reads as consumed messages.
     pub async fn entries_at(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -352,8 +355,8 @@ pub fn stream_config(name: &str, stream: &SubjectStream) -> BTreeMap<String, Jso
     let noted = &note["config"];
     let StreamLimits { messages, bytes, per_key, age_ms, window_ms, discard, retention, is_sealed, .. } = stream.limits;
     let count = |limit: Option<u64>| limit.and_then(|limit| i64::try_from(limit).ok()).unwrap_or(-1);
-    // The stream's limits round a client's duration up to milliseconds. Report the client's exact value in nanoseconds
-    // if it still rounds to the current limit.
+    // A NATS client sets durations in nanoseconds, but the stream's limits store them rounded up to milliseconds.
+    // Report the client's exact value if it still rounds to the current limit.
     let nanos = |field: &str, ms: i64| {
         let whole = ms.saturating_mul(NANOS_PER_MS);
         let rounds_to_whole = |nanos: &i64| (1 + whole.saturating_sub(NANOS_PER_MS)..=whole).contains(nanos);

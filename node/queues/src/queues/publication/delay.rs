@@ -31,7 +31,8 @@ pub(super) fn over(properties: &Properties, delay_ms: i64) -> Properties {
         name if name == NAME.as_bytes() => table.put(name, &Value::I64(-delay_ms)),
         name => table.put(name, &value),
     });
-    // The new value can be a few bytes longer. If the table then exceeds its size limit, keep the original headers.
+    // The negated `x-delay` can be a few bytes longer than the original value. If the header table then exceeds its
+    // size limit, keep the original headers.
     let headers = headers.build().ok().or_else(|| properties.headers.clone());
     Properties { headers, ..properties.clone() }
 }

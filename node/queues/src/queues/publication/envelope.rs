@@ -22,7 +22,7 @@ pub struct PublishEnvelope {
 
 impl PublishEnvelope {
     /// Routes the message, and checks the disk quota of each target queue. The check passes if the exchange does not
-    /// exist or the caller may not write to it, so that [`Queues::admit`] reports that error.
+    /// exist or the caller may not write to it, because [`Queues::admit`] rejects such a message later.
     ///
     /// # Errors
     /// One of the message's queues has reached its disk quota.

@@ -28,9 +28,11 @@ pub struct Routing {
     publication: Publication,
     copies: Vec<(Arc<Queue>, Message)>,
     mailboxes: BTreeSet<ReplyAddress>,
-    /// The message encoded as a record batch for `mailboxes`, or `None` if there are no mailboxes.
+    /// The message encoded as a record batch for its direct reply-to receivers (`mailboxes`), or `None` if there are
+    /// none.
     reply: Option<Bytes>,
-    /// The message had no receiver at first, and the controller did not confirm that the metadata image is up to date.
+    /// Set if routing found no receiver at first, and the controller did not confirm that this node's metadata is up to
+    /// date. A binding may then be missing here, so the message must not be reported as unroutable.
     is_doubtful: bool,
 }
 
@@ -80,8 +82,8 @@ impl Publication {
     }
 
     /// Like [`Self::route`], for a message that arrived no later than `received`. The message counts as unroutable only
-    /// if the image contains every binding that was confirmed by that time. Messages that arrive together can therefore
-    /// share one check with the controller.
+    /// if this node's metadata contains every binding that was confirmed by that time. Messages that arrive together
+    /// can therefore share one check with the controller.
     pub async fn route_as_of(self, received: Instant) -> Result<Routing, InvalidMessage> {
         let routing = self.route_at_once()?;
         if routing.unroutable().is_none() || planted::is(Bug::StaleRouteTrusted) {
@@ -93,7 +95,8 @@ impl Publication {
         Ok(Routing { is_doubtful: !is_current, ..routing.publication.route_at_once()? })
     }
 
-    /// Finds the receivers in this node's current metadata image, without checking whether the image is up to date.
+    /// Finds the message's receivers in this node's copy of the cluster metadata, without checking whether that copy is
+    /// up to date.
     pub fn route_at_once(self) -> Result<Routing, InvalidMessage> {
         let copies = self.copies()?;
 
@@ -201,7 +204,8 @@ impl Routing {
             match returnable {
                 Some(_) if is_doubtful => Err(NotConfirmed::Doubtful),
                 Some(content) if !replied.contains(&ReplyOutcome::Taken) => {
-                    // The message was addressed to mailboxes, so the start of `send` did not count it as unroutable.
+                    // The message was a direct reply whose requesters are all gone. Count it as unroutable here,
+                    // because the start of `send` counts only messages that have no receiver at all.
                     if !replied.is_empty() {
                         queues.metrics.queues.unroutable.inc();
                     }
@@ -213,8 +217,9 @@ impl Routing {
     }
 }
 
-/// Sends one copy to its queue. The disk quota is checked here only if the publisher waits for a confirm, and so learns
-/// of a rejection. Other messages were checked earlier, by `PublishEnvelope` or when their transaction committed.
+/// Sends one copy of a published message to its target queue. The disk quota is checked here only if the publisher
+/// waits for a confirm, and so learns of a rejection. Other messages were checked earlier, by `PublishEnvelope` or when
+/// their transaction committed.
 fn send_copy(queues: &Queues, queue: Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
     if (!message.unconfirmed || planted::is(Bug::DiskQuotaDrops))
         && let Err(reached) = queues.check_disk_quota(queue.topic)
@@ -252,8 +257,8 @@ struct Target {
 }
 
 impl Queues {
-    /// Logs the response of each target queue if the message is traced. Fails unless every queue has confirmed the
-    /// message or has been deleted.
+    /// Fails unless every target queue has confirmed the published message or has been deleted. Also logs each queue's
+    /// response if message tracing is enabled for the message.
     fn check_sent(&self, targets: &[Target], sent: &[Result<(), PublishError>]) -> Result<(), NotConfirmed> {
         let mut failed = None;
         for (target, outcome) in targets.iter().zip(sent) {

@@ -16,18 +16,19 @@ use super::NotRestored;
 use crate::queues::StreamRestore;
 use crate::queues::streams::strings::creation;
 
-/// How long a restore waits for the log's leader to report the state of the log.
+/// How long a restore waits for the leader of the log of Redis strings to report that log's state, such as its number
+/// of keys.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl StreamRestore {
-    /// Creates an empty log for the strings, and begins its load. Returns the id of the log's topic, or `None` in a dry
-    /// run. The log rejects writes until the load ends.
+    /// Creates an empty log for the Redis strings, which rejects clients' writes until the backup has been loaded.
+    /// Returns the id of the log's topic, or `None` in a dry run.
     pub(super) async fn begin_strings(&self, outline: Outline, dry_run: bool) -> Result<Option<TopicId>, NotRestored> {
         let image = self.cluster.image();
         let old = image.streams().strings().and_then(|log| Some((log, image.streams().subject_stream(log)?.limits)));
-        // An interrupted restore may have left the log sealed although it has keys. Skip this early check for a sealed
-        // log, so that a real run reaches `replace_if_empty`, which removes the seal.
+        // Fail early if Redis strings exist, unless their log is sealed (rejects writes). An interrupted restore may
+        // have left that seal, and the restore must then reach `replace_if_empty`, which removes it.
         if old.is_some_and(|(_, limits)| !limits.is_sealed) && self.state_from(0).await?.keys > 0 {
             return Err(NotRestored::StringsExist);
         }
@@ -46,7 +47,8 @@ impl StreamRestore {
         }
     }
 
-    /// Seals the log, and replaces it with a new log if it has no keys. Otherwise, removes the seal and fails.
+    /// Seals the log of Redis strings so that no client can write, and replaces it with a new log if it has no keys.
+    /// Otherwise, removes the seal and fails.
     async fn replace_if_empty(&self, log: &Queue, limits: StreamLimits) -> Result<(), NotRestored> {
         let version = limits.version + 1;
         let change = |version, is_sealed| {
@@ -55,7 +57,7 @@ impl StreamRestore {
         };
         change(version, true).await?;
 
-        // The number of keys is final only after the log's leader has applied the seal.
+        // Clients can add keys until the log's leader has applied the seal, so wait for the seal before counting keys.
         let replaced = match self.state_from(version).await {
             Ok(state) if state.keys > 0 => Err(NotRestored::StringsExist),
             Ok(_) => self.streams.put_strings(creation(Some((log.topic, version)))).await.map_err(NotRestored::from),
@@ -67,7 +69,8 @@ impl StreamRestore {
         replaced
     }
 
-    /// Polls the log's leader until the log's limits have at least this version, and returns the state of the log.
+    /// Polls the leader of the log of Redis strings until it has applied `version` of the log's limits, which include
+    /// whether the log is sealed. Returns the log's state, such as its number of keys.
     async fn state_from(&self, version: u64) -> Result<StringsState, StreamError> {
         let until = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < until {

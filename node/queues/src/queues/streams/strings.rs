@@ -18,15 +18,15 @@ use node_delivery::{StreamError, StreamHandle, StringsState};
 
 use crate::queues::{KeyError, StreamLogs, TopologyFailure};
 
-/// How long the log remembers the deduplication key of a write. This must exceed the time for which a gateway retries
-/// the write.
+/// How long the log of Redis strings remembers a write in order to detect duplicates. This must exceed the time for
+/// which the client's node retries the write, or a retry could be applied twice.
 const WINDOW_MS: i64 = 120_000;
-/// The segment size of the log. Compaction frees removed records only up to the last checkpoint, so small segments keep
-/// a log with few keys small on disk.
+/// The segment size of the log of Redis strings. Compaction never frees the removed records of the newest segment, so
+/// small segments keep a log with few keys small on disk.
 const SEGMENT_BYTES: u64 = 4 << 20;
 
-/// Returns the command that creates the log. `replaces` identifies a sealed log to replace, by its topic id and the
-/// version of its limits.
+/// Returns the controller command that creates the log of Redis strings. A restore sets `replaces` to the topic id and
+/// the limits' version of the sealed (read-only) log that the new log replaces.
 pub(crate) fn creation(replaces: Option<(TopicId, u64)>) -> PutStrings {
     let limits = StreamLimits {
         version: 1,
@@ -42,23 +42,23 @@ pub(crate) fn creation(replaces: Option<(TopicId, u64)>) -> PutStrings {
 }
 
 impl StreamLogs {
-    /// Looks up the log in this node's metadata image. The image may be stale, so `None` proves that no strings exist
-    /// only after a call to `check_image_now`. If a restore replaces the log, operations on an earlier handle fail
-    /// with [`StreamError::Deleted`].
+    /// Looks up the log of Redis strings in this node's metadata image. The image may be stale, so `None` proves that
+    /// no strings exist only after a call to `check_image_now`. If a restore replaces the log, operations on an earlier
+    /// handle fail with [`StreamError::Deleted`].
     pub fn strings_log(&self) -> Option<StreamHandle> {
         self.cluster.image.borrow().streams().strings().cloned().map(StreamHandle::from_queue)
     }
 
-    /// Returns the log, and creates it if it does not exist. The caller must have checked the permission to write a
-    /// key.
+    /// Returns the log of Redis strings, and creates it if it does not exist. This checks no permissions, so the caller
+    /// must have checked that the client may write a key.
     pub async fn ensure_strings_log(&self) -> Result<StreamHandle, KeyError> {
         if let Some(log) = self.strings_log() {
             return Ok(log);
         }
         self.cluster.metadata().require(Level::V5).await.map_err(StreamError::Level)?;
 
-        // If two nodes create the log concurrently, the controller rejects the second command. The second node's image
-        // contains the log by then, so look up the log before checking the result.
+        // If two nodes create the log of Redis strings concurrently, the controller rejects the second command. The
+        // second node's metadata contains the log by then, so look up the log before checking the command's result.
         let made = Box::pin(self.put_strings(creation(None))).await;
         match self.strings_log() {
             Some(log) => Ok(log),
@@ -66,13 +66,15 @@ impl StreamLogs {
         }
     }
 
-    /// Asks the log's leader for the number of keys and the size of the log. Returns `None` if the log does not exist.
+    /// Asks the leader of the log of Redis strings for the number of keys and the log's size. Returns `None` if the log
+    /// does not exist.
     pub async fn strings_state(&self) -> Result<Option<StringsState>, PeerCallError> {
         let Some(log) = self.strings_log().map(|log| log.group()) else { return Ok(None) };
         self.cluster.call_leader(log, Strings { log }).await.map(Some)
     }
 
-    /// Serves the request that [`Self::strings_state`] sends. Fails unless this node leads the log.
+    /// Returns the number of keys and the size of the log of Redis strings, in response to the request that
+    /// [`Self::strings_state`] sends. Fails unless this node leads the log.
     #[doc(hidden)]
     pub fn strings_state_here(&self, log: GroupId) -> Result<StringsState, RemoteError> {
         let state = self.log.current_leader(log)?.raft().partition(|machine| {

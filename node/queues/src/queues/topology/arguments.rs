@@ -46,7 +46,7 @@ const EXCHANGE: &[(&str, Kind)] = &[
     ("hash-property", Kind::Text),
 ];
 
-/// The reason why a typed argument is rejected.
+/// The reason why an argument that an operator has entered is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ArgumentError {
     #[error("{name} would have no effect; did you mean {meant}?")]
@@ -66,7 +66,8 @@ pub enum ArgumentsOf {
 }
 
 impl ArgumentsOf {
-    /// Returns the arguments that have an effect on this kind of object. A policy names them without the prefix `x-`.
+    /// Returns the arguments that have an effect on this kind of object (queue, exchange, policy or binding). A policy
+    /// names them without the prefix `x-`.
     fn known(self) -> Vec<(&'static str, Kind)> {
         match self {
             Self::Queue => QUEUE.to_vec(),

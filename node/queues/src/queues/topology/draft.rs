@@ -24,31 +24,34 @@ use super::{
 };
 use crate::queues::QueueTopology;
 
-/// The maximum number of attempts to commit one command. Each attempt has the full timeout of a controller command.
+/// The maximum number of attempts to commit one declaration while the controller is unavailable. Each attempt has the
+/// full timeout of a controller command.
 const ATTEMPTS: usize = 6;
 /// How long to wait for a new partition to elect its first leader.
 const LED_WITHIN: Duration = Duration::from_secs(30);
 /// The interval at which a new partition is checked for a leader.
 const LEADER_CHECK: Duration = Duration::from_millis(10);
 
-/// An object that must exist in the topology, as input to [`Draft::declare`].
+/// A virtual host, policy, queue, stream, exchange or binding that [`Draft::declare`] creates if it is missing.
 #[derive(Debug)]
 pub enum Declaration {
     Vhost {
         name: String,
-        /// If this is `None`, an existing virtual host keeps its metadata.
+        /// The virtual host's description, tags and default queue type. With `None`, an existing virtual host keeps its
+        /// current values.
         metadata: Option<VhostMetadata>,
     },
     Policy(PolicyDeclaration),
     Queue(QueueDeclaration),
     Stream(StreamDeclaration),
     Exchange(ExchangeDeclaration),
-    /// The exchange `amq.nats` in the virtual host with this name.
+    /// The exchange `amq.nats`, which receives the messages published to NATS subjects. The string is the name of its
+    /// virtual host.
     SubjectsExchange(String),
     Binding(BindingReport),
 }
 
-/// A private copy of the metadata image, to which the declarations so far have been applied.
+/// A private copy of the cluster metadata, on which declarations are tried before any of them is committed.
 pub struct Draft {
     image: Image,
     terms: Terms,
@@ -99,12 +102,14 @@ impl Draft {
             Declaration::Binding(one) => (TopologyChange::Bind(one.clone().into()), one.vhost),
         };
 
-        // Use the newest form of the command that the cluster's storage level allows.
+        // Use the newest variant of the command that the cluster's `storage.version` allows, because nodes that run an
+        // older release cannot read newer variants.
         let change = if self.has_level3 { change.at_level3() } else { change };
         let change = if self.image.require(Level::V4).is_ok() { change.at_level4() } else { change };
         let change = if self.image.require(Level::V6).is_ok() { change.at_level6() } else { change };
 
-        // The controller does not validate `x-ordered-by`, so the node that proposes a declaration must do so.
+        // The controller does not validate the queue argument `x-ordered-by`, so the node that proposes a declaration
+        // must do so.
         self.image.check_order(&vhost, &change)?;
         if let Some(new) = change.new_queue()
             && let Some(known) = self.image.topology.vhost(&vhost).and_then(|vhost| vhost.queue(&new.name))
@@ -117,16 +122,16 @@ impl Draft {
         Ok(self.image.try_topology(command.clone(), &self.terms)?.then_some(command))
     }
 
-    /// Returns whether a command of this draft declares a queue that has the type `stream` but is an ordinary queue,
-    /// which happens while streams are disabled.
+    /// Returns whether `command` declares a queue with the type `stream` that becomes an ordinary queue, which happens
+    /// while RabbitMQ streams are disabled in the cluster.
     pub fn is_stream_in_name_only(&self, command: &TopologyCommand) -> bool {
         let queue = |new: &NewQueue| self.image.topology.vhost(&command.vhost)?.queue(&new.name).cloned();
         command.change.new_queue().and_then(queue).is_some_and(|queue| queue.is_stream_in_name_only())
     }
 
     /// Returns the queues without a declared type that get a delivery limit from a policy in this draft, and have no
-    /// limit in `before`. RabbitMQ treats such queues as classic queues and ignores the limit, so an operator may not
-    /// expect it.
+    /// limit in the earlier metadata `before`. RabbitMQ treats such queues as classic queues and ignores the limit, so
+    /// an operator may not expect the limit to apply.
     pub fn newly_limited(&self, before: &Image) -> Vec<Arc<Queue>> {
         let policies_now = Policies::default();
         let policies_before = Policies::default();
@@ -168,13 +173,15 @@ impl QueueTopology {
         Ok(self.as_committed(&wanted.vhost, change))
     }
 
-    /// Returns a draft that starts from everything that the controller has committed.
+    /// Returns an up-to-date private copy of the cluster metadata, on which declarations can be tried without
+    /// committing them.
     ///
     /// # Errors
     /// The controller is unreachable.
     pub async fn draft(&self) -> Result<Draft, TopologyFailure> {
         let has_level3 = self.cluster.metadata().has_level3().await;
-        // A stale image could still contain a deleted object, and the draft would then skip its declaration.
+        // Refresh this node's metadata first. Stale metadata could still contain a deleted queue or exchange, and the
+        // draft would then skip its declaration as unnecessary.
         self.refresh().await?;
         let image = Image::clone(&self.cluster.image());
         Ok(Draft { terms: self.cluster.metadata().terms(&image), image, has_level3 })
@@ -194,7 +201,8 @@ impl QueueTopology {
     }
 
     /// Commits a command of a [`Draft`], and waits a limited time until a new queue has a leader. This does not wait
-    /// for the other nodes to learn of the change: call `spread` on `Cluster::metadata` after the last command.
+    /// for the other nodes to learn of the change: call `await_on_all_nodes` on `Cluster::metadata` after the last
+    /// command, so that clients can use the result through any node.
     ///
     /// # Errors
     /// The command is rejected, or the controller is unreachable for about a minute.

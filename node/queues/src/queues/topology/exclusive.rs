@@ -30,18 +30,20 @@ impl QueueTopology {
             sleep(OWNER_CHECK).await;
             let image = self.cluster.image();
 
-            // A controller leader that has lost its quorum, or whose process was just paused, has missed heartbeats. It
-            // would mistake healthy nodes for dead ones.
+            // Only a controller leader that is in contact with its quorum may judge other nodes. A leader that has lost
+            // its quorum, or whose process was just paused, has missed heartbeats and would mistake healthy nodes for
+            // dead ones.
             let has_quorum = self.cluster.router.controller().is_some_and(|controller| controller.status_now().leads());
             let leads = has_quorum && self.cluster.router.tick().is_none();
-            // The queues of this node's previous process need only one check per image version. The leader checks in
-            // every iteration, because another node can fail without a change to the image.
+            // Exclusive queues from before this node's restart need only one check per metadata version. The
+            // controller's leader checks in every iteration, because another node can fail without a change to the
+            // metadata.
             if checked_version == Some(image.version) && !leads {
                 continue;
             }
             checked_version = Some(image.version);
 
-            // Delete the exclusive queues of every process of this node except the current one.
+            // Delete the exclusive queues that this node's clients declared before the node last restarted.
             let node = self.cluster.node_id();
             let but = Some(self.owner(0).boot);
             for vhost in self.orphaned(&image) {
@@ -68,7 +70,8 @@ impl QueueTopology {
         }
     }
 
-    /// Returns the virtual hosts that contain exclusive queues of a previous process of this node.
+    /// Returns the virtual hosts that contain exclusive queues that this node's clients declared before the node last
+    /// restarted.
     fn orphaned(&self, image: &Image) -> Vec<String> {
         let here = self.owner(0);
         let mut orphaned = Vec::new();
@@ -83,8 +86,8 @@ impl QueueTopology {
     /// Returns the exclusive queues whose nodes are dead, or are out of service and have closed all AMQP connections.
     /// The in-process connections of the embedded library stay open, but they declare no exclusive queues.
     ///
-    /// The image `earlier` must be older than the nodes' latest heartbeats. It then cannot contain a queue that a
-    /// client declared after its node recovered.
+    /// The metadata snapshot `earlier` must be older than the nodes' latest heartbeats, so that it cannot contain a
+    /// queue that a client declared after its node recovered.
     fn disconnected(&self, earlier: &Image) -> Vec<Arc<Queue>> {
         let has_disconnected = |node: NodeId| {
             self.cluster.router.is_gone(node)
@@ -101,11 +104,13 @@ impl QueueTopology {
         found
     }
 
-    /// Deletes each queue individually by its topic id, and stops after a failure. A single `DropOwned` command would
-    /// be unsafe: it could commit after the owning node has recovered, and delete that node's new queues.
+    /// Deletes the exclusive queues of disconnected clients, each by its topic id, and stops after a failure. One
+    /// command for all of a node's exclusive queues (`DropOwned`) would be unsafe: it could commit after that node has
+    /// recovered, and delete the node's new queues.
     async fn delete_all(&self, orphans: &[Arc<Queue>]) {
         for chunk in orphans.chunks(DELETIONS_MAX) {
-            // A client may have declared a new queue on the same topic in the meantime.
+            // Skip a queue whose owner has changed: a client may have declared a new queue on the same topic since the
+            // queues to delete were selected.
             let image = self.cluster.image();
             let mut deletions = Vec::new();
             for queue in chunk {

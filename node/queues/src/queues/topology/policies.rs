@@ -130,8 +130,9 @@ impl QueueTopology {
     }
 
     /// Returns whether setting the policy again would make it start or stop applying to the queue. A policy that was
-    /// set below storage level 3 treats a queue without a type as a quorum queue, whereas a newer policy treats it as a
-    /// classic queue. The difference matters only if the pattern matches and no other policy takes precedence.
+    /// set while `storage.version` was below 3 treats a queue without a type as a quorum queue, whereas a newer policy
+    /// treats it as a classic queue. The difference matters only if the pattern matches and no other policy takes
+    /// precedence.
     fn changes_if_set_again(&self, image: &Image, policy: &Arc<Policy>, queue: &Queue) -> bool {
         let applies = |other: &Policy| std::ptr::eq(other, &**policy) || other.takes(&queue.spec);
         let first = || self.cluster.policies.find(&image.topology, &queue.vhost, &queue.name, applies);
@@ -144,8 +145,8 @@ impl QueueTopology {
         let policy = wanted.policy()?;
         let PolicyDeclaration { vhost, name, .. } = wanted;
 
-        // As in RabbitMQ, a policy's delivery limit does not apply to classic queues. The form of the command that
-        // exempts them requires storage level 4.
+        // As in RabbitMQ, a policy's delivery limit does not apply to classic queues. The variant of the command that
+        // exempts them requires a `storage.version` of at least 4.
         let spares_classic =
             policy.definition.delivery_limit.is_some() && self.cluster.metadata().require(Level::V4).await.is_ok();
         let change = TopologyChange::SetPolicy { name, policy };
@@ -168,7 +169,8 @@ impl QueueTopology {
     }
 
     /// Returns whether any of these queues might deduplicate messages, in which case a message needs a deduplication
-    /// key. To avoid matching patterns, every policy with a deduplication window in the queue's virtual host counts.
+    /// key. To save the cost of matching policy patterns, this assumes that every policy with a deduplication window
+    /// applies to all queues of its virtual host.
     pub fn may_deduplicate(&self, queues: &[Arc<Queue>]) -> bool {
         let image = self.cluster.image.borrow();
         let by_policy = |queue: &Queue| {

@@ -253,8 +253,8 @@ impl ExchangeDeclaration {
 }
 
 impl QueueReport {
-    /// Returns the kind of the reported log. Returns `None` for a stream if the report comes from an older node, which
-    /// does not distinguish the kinds of stream.
+    /// Returns what the report describes: a queue, or a particular kind of stream. Returns `None` for a stream if the
+    /// report comes from a node with an older release, which does not distinguish the kinds of stream.
     pub fn known_kind(&self) -> Option<LogKind> {
         LogKind::of_key(&self.log_kind).or((self.kind != QueueKind::Stream).then_some(LogKind::Queue))
     }

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 pub struct StreamDeclaration {
     pub vhost: String,
     pub name: String,
-    /// The subjects and limits of a JetStream stream or a bucket, or `None` for a Redis log. The version number of the
-    /// limits is ignored.
+    /// The subjects and limits of a JetStream stream or a NATS key-value bucket, or `None` for a Redis log. A
+    /// declaration ignores `limits.version`, which counts the changes to the limits.
     pub rules: Option<SubjectStream>,
 }
 
@@ -74,7 +74,8 @@ impl StreamDeclaration {
         self.vhost.is_empty() && self.name == STRINGS_TOPIC
     }
 
-    /// Returns the change that creates the stream, or `None` if `image` already contains an equivalent stream.
+    /// Returns the topology change that creates the stream, or `None` if the cluster metadata `image` already contains
+    /// an equivalent stream.
     pub(super) fn change(&self, image: &Image) -> Result<Option<TopologyChange>, TopologyError> {
         let precondition = |error: DeclarationError| TopologyError::Precondition(error.to_string());
         self.check().map_err(precondition)?;
@@ -132,7 +133,8 @@ impl StreamDeclaration {
         }
         let Some((has, wants)) = image.streams().subject_stream(known).zip(self.rules.as_ref()) else { return Ok(()) };
 
-        // A client may have implicitly enabled per-message TTLs since the export, which does not count as a difference.
+        // A NATS client may have implicitly enabled per-message TTLs on the existing stream since this declaration was
+        // exported. The stream still counts as equal to the declaration.
         let allows_ttl = has.limits.allows_ttl || wants.limits.allows_ttl;
         let limits = StreamLimits { version: has.limits.version, allows_ttl, ..wants.limits };
         if has.subjects != wants.subjects || has.limits != limits {

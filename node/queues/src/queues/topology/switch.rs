@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 
 use crate::queues::QueueTopology;
 
-/// The explanation that an operator gets for a queue of the kind [`QueueKind::StreamInNameOnly`].
+/// The text that tells an operator why a queue that was declared with the type `stream` is an ordinary queue.
 pub const STREAM_IN_NAME_ONLY: &str = "a queue of type stream that is declared while streams are off is an ordinary \
      queue, so consumers compete for messages, and x-stream-offset and x-max-age have no effect; to get a stream, \
      run `flotilla cluster streams on` before you declare the queue";
