@@ -64,7 +64,7 @@ struct Open {
     meter: Arc<ByteMeter>,
     throttle: Throttle,
     user_metrics: UserMetrics,
-    /// Rates are computed from the older of the two samples to the present.
+    /// The older of two samples of the byte counters. Traffic rates cover the time from this sample to the present.
     older: Sample,
     newer: Sample,
     close: oneshot::Sender<String>,
@@ -127,7 +127,8 @@ impl RegisteredConnection {
         self.number
     }
 
-    /// Returns the connection's quota throttle, which follows changes of the connection's user and client name.
+    /// Returns the throttle that enforces the client's quotas. It switches quotas when the user or the client name
+    /// changes.
     pub fn throttle(&self) -> &Throttle {
         &self.throttle
     }
@@ -149,12 +150,14 @@ impl RegisteredConnection {
     pub fn note_login(&self, caller: &Caller, vhost: &str) -> Result<(), LimitReached> {
         let user = caller.principal.name();
         let quotas = self.connections.base.image().quotas().clone();
-        // The limits do not apply to a client that has yet to authenticate, or it could never send its credentials.
+        // Connection limits do not apply to a client that has yet to authenticate, or it could never send its
+        // credentials.
         let is_limited = caller.principal.quota_user().is_some() && self.connections.access.admits(caller).is_ok();
         let mut all = self.connections.registry.open.lock();
         if is_limited {
             let is_full = |limit: u64, is_alike: &dyn Fn(&ConnectionReport) -> bool| {
-                // A connection that authenticates again must not be rejected for the slot that it already holds.
+                // A connection that authenticates again already counts toward the connection limits, and must not count
+                // twice.
                 let has_place = all.get(&self.number).is_some_and(|open| is_alike(&open.report.connection));
                 !has_place && all.values().filter(|open| is_alike(&open.report.connection)).count() as u64 >= limit
             };
@@ -190,7 +193,7 @@ impl RegisteredConnection {
         Ok(())
     }
 
-    /// Records the client properties of AMQP, which may hold a name.
+    /// Records the properties that an AMQP client sends in its handshake. They may include the client's name.
     pub fn set_properties(&self, properties: BTreeMap<String, String>) {
         self.with(|open| open.report.connection.client.extend(properties));
         self.throttle.set_client_id(&self.name().unwrap_or_default());
@@ -230,7 +233,8 @@ impl RegisteredConnection {
         Ok(all.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default())
     }
 
-    /// Logs that a limit was reached, and returns the reason. Kafka's protocol cannot report this reason to the client.
+    /// Logs that `user` has reached a connection or channel limit, and returns `reason`. Kafka's protocol cannot report
+    /// the reason to the client, so only the log shows it.
     fn reject(&self, user: &str, reason: LimitReached) -> LimitReached {
         if let Some(refused) = self.connections.registry.rejections.count(user) {
             tracing::warn!(refused, %reason, "a client has exceeded its quota");
@@ -238,7 +242,8 @@ impl RegisteredConnection {
         reason
     }
 
-    /// Records that the connection has published a message. From then on, a disk alarm blocks the connection.
+    /// Records that the connection has published a message. From then on, an alarm about low disk space blocks the
+    /// connection.
     pub fn note_publish(&self) {
         self.with(|open| open.has_published = true);
     }
@@ -248,8 +253,8 @@ impl RegisteredConnection {
         self.with(|open| open.waits_for_disk_quota = waits);
     }
 
-    /// Waits until the node closes the connection, and returns the reason. After this call, the protocol handler must
-    /// close the connection itself; otherwise the listener drops it. Call this method only once.
+    /// Waits until the node closes the connection, and returns the reason. A protocol handler that calls this method
+    /// must close the socket itself. Without the call, the listener drops the socket. Call this method only once.
     pub fn closed(&self) -> impl Future<Output = String> + use<> {
         let (close, closed) = oneshot::channel();
         self.with(|open| open.close = close);
@@ -296,7 +301,8 @@ impl Connections {
         (self.registry.amqp_opened.load(Ordering::Relaxed), open as u64)
     }
 
-    /// A permit for one more client connection; `None` at `limits.connections_max`.
+    /// Reserves a slot for one more client connection. Returns `None` if this node has `limits.connections_max`
+    /// already.
     pub fn take_slot(&self) -> Option<OwnedSemaphorePermit> {
         self.registry.places.clone().try_acquire_owned().ok()
     }
@@ -349,7 +355,8 @@ impl Connections {
         (RegisteredConnection { connections: self.clone(), number, throttle, outage }, closed)
     }
 
-    /// Advances the window of the traffic rates, and updates the per-user metrics. Call it about once a second.
+    /// Samples each connection's byte counters for its traffic rates, and updates the per-user metrics. Call it about
+    /// once a second.
     pub fn sample(&self) {
         let now = Instant::now();
         for open in self.registry.open.lock().values_mut() {
@@ -415,7 +422,7 @@ impl Connections {
         }
     }
 
-    /// Closes the named connection if this node has it, and it is within `scope`.
+    /// Closes the connection called `name` if it is on this node and of the kind that `scope` selects.
     #[doc(hidden)]
     pub fn close_connection_here(&self, scope: ClientScope, name: &str, why: &str) -> bool {
         let is_named = |_: &u64, open: &mut Open| open.report.connection.name == name && scope.has(&open.report);
@@ -424,7 +431,7 @@ impl Connections {
     }
 }
 
-/// The connections that a list or a command covers.
+/// Selects which client connections an operator's request lists or closes: only AMQP, or those of all protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientScope {
     /// Only the AMQP connections that have completed their handshake.

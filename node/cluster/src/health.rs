@@ -26,12 +26,13 @@ use tokio::time::Instant;
 use crate::access::Access;
 use crate::{Metadata, Readiness};
 
-/// The advice for an operator about a quarantined replica.
+/// The advice for an operator about a quarantined replica: a damaged one that has stopped taking part in Raft.
 const RECOVERY: &str =
     "the replica is rebuilt automatically when all other replicas are in sync, so keep their nodes running";
 /// How long the controller may have no leader, although a majority is reachable, before this node becomes unready.
 const ELECTION: Duration = Duration::from_secs(3);
-/// How long a starting node waits for a group's leader before it skips the groups that have none.
+/// How long a starting node's readiness check waits for a Raft group to elect a leader. After that, the check skips the
+/// groups that have no leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_LEADER: &str = "no leader";
 const CATCHING_UP: &str = "catching up";
@@ -43,7 +44,7 @@ const CAUGHT_UP: u32 = u32::MAX;
 struct Progress {
     /// The id of the first Raft group that has not caught up since this node started.
     next: AtomicU32,
-    /// The time since which the group `next` has had no leader.
+    /// Since when the Raft group that the readiness check waits for (`next`) has had no leader.
     leaderless_since: Mutex<Option<Instant>>,
     /// When the controller last had a leader.
     led: Mutex<Option<Instant>>,
@@ -56,7 +57,7 @@ pub struct Health {
     access: Access,
     metadata: Metadata,
     progress: Arc<Progress>,
-    /// Throttles the log lines about rejected messages.
+    /// Limits the rate of the log lines about published messages that a queue has rejected.
     nacks: Arc<LogLimit>,
 }
 
@@ -67,8 +68,8 @@ impl Health {
 
     /// Reports whether this node can serve clients, and the reason if it cannot.
     pub fn readiness(&self) -> Readiness {
-        // Clone the value to release the lock. `Access::lack` reads the membership too, and a second borrow would
-        // deadlock behind a waiting writer.
+        // Clone the membership to release its read lock. `Access::lack` takes the same lock, and would deadlock behind
+        // a waiting writer.
         let membership = self.base.membership.borrow().clone();
         let reason = match &membership {
             _ if self.base.is_stopping() => Some("this node is stopping".to_owned()),
@@ -90,8 +91,9 @@ impl Health {
         };
         let Some(reason) = reason else { return Readiness { ready: true, reason: String::new() } };
 
-        // A replaced or outdated data directory is the likely cause, so add it to the reason. Such a conflict alone
-        // does not make a node unready, because the majority side continues to serve.
+        // If this node's data directory has been replaced, or conflicts with another node's, that is the likely reason
+        // why the node is not ready, so report it too. A conflict alone does not make a node unready, because the
+        // majority of the nodes continues to serve.
         let replacement = self.base.peers.directory().replacement();
         let reasons: Vec<String> = replacement.into_iter().chain([reason]).chain(self.forks()).collect();
         Readiness { ready: false, reason: reasons.join("; ") }
@@ -196,7 +198,8 @@ impl Health {
         self.find_lagging(from, |group, raft| current_lag(&self.base, group, raft))
     }
 
-    /// The first replica that is not running, or for which `check` returns a reason. The controller is always checked.
+    /// Returns the first local replica, starting at group `from`, that is not running or that `check` reports as
+    /// lagging, and the reason. The controller's replica is always checked.
     fn find_lagging(
         &self,
         from: GroupId,
@@ -213,7 +216,8 @@ impl Health {
             return Some((GroupId::CONTROLLER, "this node is not registered yet".to_owned()));
         }
 
-        // An outdated metadata image may omit replicas that this node has to wait for.
+        // If this node's copy of the metadata is behind the controller leader's, it may omit replicas that must catch
+        // up before the node is ready.
         let leader = self.base.controller().and_then(|node| self.base.router.peer(node));
         let is_old = leader.is_some_and(|leader| image.version < leader.image_version);
         if let Some(what) = lag_of(GroupId::CONTROLLER).or(is_old.then_some(CATCHING_UP)) {
@@ -264,7 +268,8 @@ fn startup_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'stat
         return None;
     }
 
-    // A reassignment may copy a new replica for hours, and no majority depends on that replica meanwhile.
+    // Readiness does not wait for a replica that a reassignment is adding. The copy may take hours, and no majority
+    // depends on that replica meanwhile.
     let is_new = base.image().placed(group).is_some_and(|partition| partition.adding.contains(&raft.replica()));
     if is_new && mark.leader.is_some() {
         return None;

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 use crate::metadata::news::{NEWS_TIMEOUT, wait_until};
 use crate::{ClusterAdmin, LocalReplicas};
 
-/// How often the router is polled for the new leader.
+/// How often a node that has requested a leadership transfer checks whether the new leader is known.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why a leadership transfer failed.
@@ -43,7 +43,7 @@ pub enum TransferError {
     /// The target node has no replica that can become the leader at the moment.
     #[error("node {node} cannot become the leader: {why}")]
     Ineligible { node: NodeId, why: &'static str },
-    /// The current leader rejected the request or did not respond.
+    /// The current leader rejected the transfer request or did not respond.
     #[error("leadership transfer failed: {0}")]
     Leader(#[from] PeerCallError),
     #[error("leadership transfer failed: node {0} was elected instead")]
@@ -62,8 +62,8 @@ impl ClusterAdmin {
         self.transfer_waiting(partition, to, Instant::now() + NEWS_TIMEOUT).await
     }
 
-    /// Like [`Self::transfer`], but waits only until `deadline` for the transfer to become possible. A request for
-    /// several partitions passes the same deadline for all of them.
+    /// Transfers a partition's leadership like [`Self::transfer`], but waits only until `deadline` for the transfer to
+    /// become possible. A request for several partitions passes the same deadline for all of them.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -148,7 +148,8 @@ impl Leaders {
         }
     }
 
-    /// Returns the group's current leader if the replica on `to` can take over, and otherwise the reason against it.
+    /// Returns the group's current leader if the replica on `to` can take over, and otherwise an error that says why it
+    /// cannot.
     fn leader_to_replace(&self, group: GroupId, to: NodeId) -> Result<NodeId, TransferError> {
         let leader = self.base.router.leader(group).node.ok_or(TransferError::Leaderless)?;
         if leader == to {

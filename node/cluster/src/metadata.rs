@@ -44,14 +44,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::Cluster;
 use crate::access::{Access, IdempotentWrite, Permit, Run};
 
-/// The time limit of a command, including retries and the election of a controller leader.
+/// The time limit of a metadata change, including retries and the election of a controller leader.
 const DEADLINE: Duration = Duration::from_secs(10);
 /// The delay between two attempts to send a command to the controller's leader.
 const RETRY: Duration = Duration::from_millis(50);
 /// The maximum size of an encoded reply from the controller.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// The leader's running estimate of the metadata size, including uncommitted commands. It is valid for one Raft term.
+/// The controller leader's running estimate of the metadata size, including uncommitted commands. It is valid for one
+/// Raft term.
 #[derive(Default)]
 struct ImageSize {
     term: u64,
@@ -94,8 +95,9 @@ impl Metadata {
             if let Command::CreateTopics(create) = &mut command {
                 self.make_three_of_two(create);
             }
-            // The leader may run an older version that cannot decode the command, so the sender checks the storage
-            // level. That level never decreases, so the check still holds when the command arrives.
+            // The controller's leader may run an older release that cannot decode the command, so the sender checks
+            // that the cluster's `storage.version` allows it. That version never decreases, so the check still holds on
+            // arrival.
             if let Err(rejection) = self.require(command.level()).await {
                 let outcome = command.refused(&rejection.to_string());
                 return Ok(controller::Reply { version: self.base.image().version, outcome });
@@ -132,7 +134,8 @@ impl Metadata {
             return self.propose(encoded).await;
         }
 
-        // A leader with an older version may be unable to decode an upgrade command, so check before sending it.
+        // A leader that runs an older release may be unable to decode a command that raises `storage.version`, so check
+        // before sending it.
         if let Some(rejection) = self.reject_unsupported_upgrade(command, &self.base.image(), std::iter::once(leader)) {
             return Ok(rejection);
         }
@@ -176,8 +179,8 @@ impl Metadata {
         let body = storage::codec::encode(&command);
         let payload = Payload::command(Tag::Controller, self.base.clock.wall_ms(), body);
         let (proposing, image_size) = (group.propose(vec![payload]), self.image_size.clone());
-        // The size reservation must last until Raft decides the command, even if the caller stops waiting. A separate
-        // task therefore releases it.
+        // The bytes that the command reserves under the metadata size limit must stay reserved until Raft decides the
+        // command, even if the caller stops waiting. A separate task therefore releases them.
         let decided = tokio::spawn(async move {
             let decided = proposing.await;
             image_size.lock().tally.landed(growth);
@@ -189,7 +192,8 @@ impl Metadata {
                 other => Err(Attempt::Unknown(format!("unexpected reply {other:?}"))),
             },
             Some(Err(ProposeError::NotLeader { .. } | ProposeError::Busy)) => Err(Attempt::Again),
-            // The sender has already seen the required storage level, so this node will soon reach it too.
+            // This node has not reached the `storage.version` that the command needs. The sender has seen that version
+            // already, so a retry will soon succeed.
             Some(Err(ProposeError::Level(_))) => Err(Attempt::Again),
             Some(Err(error)) => Err(Attempt::Unknown(error.to_string())),
             None => Err(Attempt::Unknown(format!("Raft group {} returned no result", GroupId::CONTROLLER))),
@@ -266,8 +270,8 @@ impl Permit<IdempotentWrite, Cluster> {
 /// before the first attempt.
 fn may_repeat(command: &Command, image: &Image) -> bool {
     match command {
-        // A retry could delete an object that was declared again in the meantime. A queue that is declared again on an
-        // existing topic even has the same topic id.
+        // Retrying a deletion could delete a queue, exchange, policy or virtual host that was created again in the
+        // meantime. A queue that is declared again on an existing topic even has the same topic id.
         Command::Topology(command) => match &command.change {
             TopologyChange::DeleteQueue { topic, .. } => {
                 topic.is_some_and(|topic| image.queue_of_topic(topic).is_none_or(|queue| queue.made_topic))
@@ -277,9 +281,9 @@ fn may_repeat(command: &Command, image: &Image) -> bool {
             }
             _ => true,
         },
-        // A retry would add the new moves twice.
+        // Retrying a progress update that adds replica moves to an operation would add them twice.
         Command::Operate(Operate::Progress(progress)) => progress.more.is_empty(),
-        // A retry would find no reassignment to cancel, or cancel a later one.
+        // Retrying the cancellation of a reassignment would find nothing to cancel, or cancel a later reassignment.
         Command::Place { what: Placing::AlterReplicas(alter), .. } => {
             alter.changes.iter().all(|change| change.to != Wanted::Before || change.revision.is_some())
         }

@@ -42,14 +42,14 @@ pub use drain::DrainPlan;
 pub use planner::Planner;
 pub use reassignments::Reassignments;
 
-/// How often operations are advanced.
+/// How often the controller's leader advances the open rebalances, moves, drains and decommissions.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a partition's leader may take to report its progress.
+/// How long a partition's leader may take to report how much of the log a new replica has copied.
 const ANSWER: Duration = Duration::from_millis(500);
-/// How long a target node may send no heartbeats before the moves to that node are abandoned.
+/// How long a node may send no heartbeats before the replica moves to that node are abandoned.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(60 * limits::TARGET_TIMEOUT_MINUTES);
-/// The delay before the next attempt to add replicas to coordinator shards that fit on no disk. Each attempt asks all
-/// nodes for their replica sizes.
+/// The delay before the controller's leader tries again to add replicas to the coordinator shards (the partitions of
+/// `__consumer_offsets`) after they fit on no disk. Each attempt asks all nodes for their replica sizes.
 const WIDEN_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The advice for an operator whose plan does not fit on the disks.
 const FREE_SPACE: &str = "Add disk space or a node, delete topics or shorten their retention, and then try again. \
@@ -58,19 +58,19 @@ const FREE_SPACE: &str = "Add disk space or a node, delete topics or shorten the
 /// Why an operation could not be started or changed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum OperationError {
-    /// Partitions would lose their majority.
+    /// Stopping the node would leave the listed partitions without a majority of in-sync replicas.
     #[error("{} partition(s) would have no majority of replicas in sync. {}", .0.len(), advice_for_risks(.0))]
     Quorum(Vec<Risk>),
-    /// All other replicas of this partition are on drained nodes, so none can become its leader.
+    /// The node to be drained leads the named partition, and all other replicas are on nodes that are drained already.
     #[error(
         "all other nodes with a replica of {0} are drained, so none can become its leader. Run `flotilla node \
          undrain` for one of them, or add `--force` to leave such leaders where they are"
     )]
     Stranded(String),
-    /// These replicas cannot be moved to any other node.
+    /// A decommission finds no other node for the listed replicas.
     #[error("{} replica(s) cannot be moved to another node. {}", .0.len(), advice_for_stays(.0))]
     NoPlace(Vec<Stay>),
-    /// The new replicas do not fit on these disks.
+    /// The replicas that the operation would create do not fit on the listed disks.
     #[error("the plan does not fit: {}. {}", list_shortages(.0), FREE_SPACE)]
     NoSpace(Vec<Shortage>),
     /// The node cannot be removed. Each string describes one way in which it is still in use.
@@ -243,7 +243,8 @@ impl Operations {
         Self { base, metadata, leaders, planner }
     }
 
-    /// Rejects, before an operation starts, the targets that the controller would reject later.
+    /// Checks that the target nodes of a partition move are distinct, registered and alive. The controller would
+    /// otherwise reject the move after the operation has started.
     fn check_targets(&self, to: &[NodeId]) -> Result<(), OperationError> {
         let reject =
             |message| Err(OperationError::Refused(controller::Error { code: Code::InvalidReplicaAssignment, message }));
@@ -306,7 +307,8 @@ impl Operations {
                     OperationKind::Drain(node) => self.advance_drain(operation, node).await,
                     _ => self.advance(&image, operation, &mut scheduler).await,
                 };
-                // An operator or the controller's previous leader may have ended the operation meanwhile.
+                // Do not log the error if an operator or the controller's previous leader has ended the operation
+                // meanwhile.
                 if let Err(error) = advanced
                     && self.base.image().open_operations().any(|open| open.id == operation.id)
                 {
@@ -316,8 +318,8 @@ impl Operations {
         }
     }
 
-    /// Starts a rebalance that adds replicas to the coordinator shards if the cluster has grown. Returns false if the
-    /// new replicas fit on no disk.
+    /// Starts a rebalance that adds replicas to the coordinator shards (the partitions of `__consumer_offsets`) if the
+    /// cluster has grown. Returns false if the new replicas fit on no disk.
     async fn widen_shards(&self, image: &Image) -> bool {
         let terms = self.metadata.terms(image);
         if image.thin_shards(&terms).is_empty() {
@@ -335,8 +337,8 @@ impl Operations {
         true
     }
 
-    /// Runs one round of an operation: starts the moves that the scheduler selects, transfers the leadership of
-    /// completed moves, and stores the progress.
+    /// Advances an operation once: starts the replica moves that the scheduler selects, transfers the leadership of the
+    /// partitions that have moved, and stores the progress.
     async fn advance(
         &self,
         image: &Image,
@@ -379,8 +381,8 @@ impl Operations {
             if self.base.image().is_used(node) {
                 match self.plan_decommission(node, false).await {
                     Ok(more) => progress.more = more.moves,
-                    // Leave the byte counts out of the note: they change constantly, and each new note is a metadata
-                    // write.
+                    // Leave the byte counts out of the operation's status note: they change constantly, and each new
+                    // note is a metadata write.
                     Err(OperationError::NoSpace(_)) => {
                         progress.note = "waiting because the other nodes have too little disk space".to_owned();
                     }
@@ -450,8 +452,9 @@ impl Operations {
         )?)
     }
 
-    /// Stops counting removed initial nodes in the default replication factor. This command is separate from the
-    /// removal and can be lost, so the controller's leader also calls this function periodically.
+    /// Lowers the recorded number of initial nodes, on which the default replication factor depends, after nodes were
+    /// removed. This command is separate from the removal and can be lost, so the controller's leader also calls this
+    /// function periodically.
     pub(super) async fn forget_removed_founders(&self) -> Result<(), OperationError> {
         let image = self.base.image();
         if image.founders as usize > image.nodes.len() && image.retired.nodes().next().is_some() {

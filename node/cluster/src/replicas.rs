@@ -132,7 +132,7 @@ impl LocalReplicas {
         vec![LogDir { path: self.base.config.data.display().to_string(), total_bytes, usable_bytes, replicas }]
     }
 
-    /// Counts the quarantined replicas that the image places on this node.
+    /// Counts the damaged replicas that the metadata assigns to this node and that are quarantined (taken out of Raft).
     pub fn count_quarantined(&self) -> i64 {
         let image = self.base.image();
         let me = self.base.node_id();
@@ -164,7 +164,7 @@ impl LocalReplicas {
     pub fn count_under_replicated(&self) -> i64 {
         let image = self.base.image();
         let router = &self.base.router;
-        // Usually all nodes are alive, and the nodes of each partition need no check.
+        // If all nodes are alive, which is the usual case, skip the search for a dead node in each partition.
         let all_live = image.nodes.keys().all(|node| router.is_alive(*node));
         let under = |(group, led): &&(GroupId, Led)| {
             let has_dead = |partition: &Partition| partition.nodes().iter().any(|node| !router.is_alive(*node));

@@ -110,7 +110,7 @@ pub struct NodeAddresses {
 }
 
 impl NodeReport {
-    /// The node's role in the cluster, in one word.
+    /// Returns the node's role in the cluster: `controller` if it leads the controller, else `member` or `down`.
     pub fn role(&self) -> &'static str {
         match (self.alive, self.controller) {
             (false, _) => "down",
@@ -176,7 +176,7 @@ pub struct LogDir {
     pub replicas: Vec<DirEntry>,
 }
 
-/// The result of a client's first use of a topic name.
+/// The result of a request to create a topic automatically, when a client first uses its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCreation {
     /// The topic will exist soon; the client retries.
@@ -185,7 +185,7 @@ pub enum AutoCreation {
     Later,
     /// The controller rejected the name recently, or the node is at its limit of replicas.
     Refused,
-    /// Auto-creation is switched off.
+    /// Automatic topic creation is disabled (`auto.create.topics.enable`).
     Disabled,
     /// The caller may not create this topic.
     Forbidden,

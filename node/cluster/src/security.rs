@@ -66,14 +66,14 @@ pub enum SecuritySwitch {
     Login,
 }
 
-/// The requested state of a [`SecuritySwitch`].
+/// The state that an operator requests for a security requirement (TLS or authentication).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwitchChange {
     Off,
     On,
-    /// Enables the requirement even if current clients would be rejected.
+    /// Requires TLS or authentication even if current clients would be rejected.
     Forced,
-    /// A dry run: changes nothing, but fails if `On` would fail.
+    /// A dry run: changes nothing, but fails if enabling the requirement for TLS or authentication would fail.
     Try,
 }
 
@@ -123,7 +123,8 @@ impl ClusterSecurity {
         self.commit_security(caller, changes).await
     }
 
-    /// Commits the changes, audits them and waits for all nodes. This function does not authorize the caller.
+    /// Commits security changes in the controller, writes the audit log, and waits for all nodes to apply the changes.
+    /// This function does not authorize the caller.
     pub(super) async fn commit_security(
         &self,
         caller: &Caller,
@@ -284,7 +285,7 @@ impl ClusterSecurity {
     /// Checks that `caller` can change security settings.
     ///
     /// # Errors
-    /// The caller is not an administrator, this node is not a member yet, or the storage level is below 4.
+    /// The caller is not an administrator, this node is not a member yet, or `storage.version` is below 4.
     pub async fn may_secure(&self, caller: &Caller) -> Result<(), SecurityError> {
         if !self.access.has_acl_to_alter_cluster(caller) {
             self.access.require(caller, RequiredAccess::ADMINISTER).await?;

@@ -34,13 +34,14 @@ use self::survey::Survey;
 
 pub use outage::{Outage, OutageWatch, is_withdrawn};
 
-/// The length of a round. The rules count rounds instead of seconds, so that the time for which this process was
-/// suspended is not mistaken for a lasting fault.
+/// The time between two evaluations (*rounds*) of this node's health. The rules count rounds instead of seconds, so
+/// that the time for which this process was suspended is not mistaken for a lasting fault.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Limits the elections that a failed node with thousands of leaderships starts at once.
 const RESIGNATIONS_PER_ROUND: usize = 256;
 
-/// The background task that measures this node's progress and publishes its verdict.
+/// The background task that measures this node's CPU, disk and links, and publishes whether the node is healthy, slow
+/// or has failed.
 pub struct Judge<'a> {
     base: &'a Base,
     groups: raft::RaftGroups,
@@ -54,7 +55,7 @@ impl<'a> Judge<'a> {
         Self { base, groups, delays: Delays::default(), probes: Probes::default(), rules: Rules::default() }
     }
 
-    /// Samples the delays continuously, and updates the verdict after each round. Never returns.
+    /// Samples this node's CPU and disk delays continuously, and evaluates its health twice a second. Never returns.
     pub async fn run(mut self, on_failure: OnFailure) {
         loop {
             let round_ends = Instant::now() + ROUND_INTERVAL;
@@ -67,7 +68,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Decides and publishes this round's verdict, and resigns the leaderships that this node cannot serve.
+    /// Decides and publishes whether this node is healthy, slow or has failed, and resigns the leaderships that it
+    /// cannot serve.
     fn judge(&mut self, on_failure: OnFailure) {
         let router = &self.base.router;
         let own = ProgressReport {

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 #[derive(Default)]
 pub(super) struct ChannelList(BTreeMap<u16, Weak<Mutex<ChannelReport>>>);
 
-/// The handle through which an AMQP channel updates its entry in the operator's list.
+/// The handle through which an AMQP channel updates the report that operators see when they list channels.
 #[derive(Default)]
 pub struct ListedChannel(Arc<Mutex<ChannelReport>>);
 

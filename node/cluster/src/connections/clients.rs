@@ -18,7 +18,7 @@ impl ClusterAdmin {
         self.call_all(request).await.contains(&true)
     }
 
-    /// Like [`Self::close_connection`], for a connection of any protocol.
+    /// Closes the named connection, of any protocol, on whichever node has it. Returns whether it existed.
     pub async fn close_client(&self, name: &str) -> bool {
         const WHY: &str = "closed by an operator";
         let request = requests::CloseClient { name: name.to_owned(), why: WHY.to_owned() };
@@ -29,7 +29,7 @@ impl ClusterAdmin {
 /// The AMQP connections that cannot publish because of a disk alarm or a disk quota.
 pub struct BlockedConnections {
     pub names: BTreeSet<String>,
-    /// A disk alarm is active, so any other connection is blocked as soon as it publishes.
+    /// Whether a node is low on disk space. Connections outside `names` are then blocked as soon as they publish.
     pub is_alarm: bool,
 }
 
@@ -59,7 +59,7 @@ impl Connections {
         self.gather_amqp().await.rows
     }
 
-    /// Like [`Self::list_amqp`], but also names the nodes that do not respond.
+    /// Lists the AMQP connections of all nodes, sorted by name, with a warning about the nodes that do not respond.
     pub async fn gather_amqp(&self) -> Gathered<ConnectionReport> {
         let by_node = self.base.call_each(requests::Connections {}).await;
         let lacks = self.missing_nodes_warning(|node| by_node.contains_key(&node));
@@ -79,7 +79,8 @@ impl Connections {
         Some(BlockedConnections { names, is_alarm })
     }
 
-    /// Returns a warning that names the nodes whose clients are missing from a list, or `None` if all nodes responded.
+    /// Returns a warning that names the nodes whose clients are missing from a cluster-wide list of connections, or
+    /// `None` if all nodes responded.
     pub fn missing_nodes_warning(&self, has_answered: impl Fn(NodeId) -> bool) -> Option<String> {
         let image = self.base.image();
         let silent: Vec<_> = image.nodes.keys().filter(|node| !has_answered(**node)).map(NodeId::to_string).collect();

@@ -12,8 +12,8 @@ use crate::access::Throttle;
 pub(super) struct UserMetrics {
     meter: Arc<ByteMeter>,
     throttle: Throttle,
-    /// The counters of the connection's user, or `None` before the first login. Earlier traffic counts for the first
-    /// user.
+    /// The counters of the connection's user, or `None` before the first login. Traffic from before that login is added
+    /// to the first user who logs in.
     user: Option<UserCounters>,
     added: Totals,
 }

@@ -1,6 +1,6 @@
-//! Logs this node's condition for operators: why it is not ready yet, which nodes are down, whether the controller has
-//! a quorum, which topics have only two replicas, and why queues reject messages. The warnings about readiness and
-//! about a lost quorum are repeated once a minute.
+//! Logs this node's health for operators: why it is not ready yet, which nodes are down, whether the controller has a
+//! quorum, which topics have only two replicas, and why queues reject messages. The warnings about readiness and about
+//! a lost quorum are repeated once a minute.
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::metadata::two_replicas::{RAISE_REPLICAS, two_replicas_warning};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Health {
-    /// Checks this node's condition once a second and logs the changes. Runs until the node stops.
+    /// Checks this node's readiness, the other nodes and the controller quorum once a second, and logs the changes.
+    /// Runs until the node stops.
     pub async fn log_health(self) {
         let waits = LogLimit::default();
         let mut down = BTreeSet::new();

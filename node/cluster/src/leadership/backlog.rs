@@ -13,11 +13,11 @@ use model::{GroupId, NodeId};
 use node_base::rpc::peer_requests::Quorum;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long the replicas that remain after a stop may take to reach the commit index.
+/// Before a node stops: how long the replicas on the other nodes may take to reach their leader's commit index.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the target of a leadership transfer may take to reach the commit index.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time limit of a whole measurement, in case leaders do not respond.
+/// The time limit for measuring the backlogs of all Raft groups, in case leaders do not respond.
 const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUESTS_IN_FLIGHT: usize = 512;
@@ -25,8 +25,8 @@ const REQUESTS_IN_FLIGHT: usize = 512;
 /// For each node, the running nodes that it cannot reach.
 pub(crate) type CutLinks = BTreeMap<NodeId, Vec<NodeId>>;
 
-/// Returns the largest subset of `nodes` that one of them can reach, and could therefore lead. Followers need no links
-/// to each other.
+/// Returns the largest subset of `nodes` that could form a Raft group despite the broken links in `cuts`. One node, the
+/// leader, must reach all the others; followers need no links to each other.
 pub(crate) fn connected(nodes: &BTreeSet<NodeId>, cuts: &CutLinks) -> BTreeSet<NodeId> {
     let reached_by = |leader: &NodeId| -> BTreeSet<NodeId> {
         nodes.iter().copied().filter(|node| cuts.get(leader).is_none_or(|cut| !cut.contains(node))).collect()
@@ -44,7 +44,8 @@ pub(crate) struct Measurement<'a> {
     group: GroupId,
     piece: &'a mut Piece,
     candidates: BTreeSet<NodeId>,
-    /// The index that the replicas must reach: the commit index in the leader's first response.
+    /// The log index that a replica must reach to count as having no backlog: the leader's commit index at the first
+    /// poll.
     goal: Option<u64>,
 }
 
@@ -91,8 +92,8 @@ where
     let _in_time_or_not = timeout(MEASUREMENT_TIMEOUT, polling).await;
 }
 
-/// Whether the voter on `node` is too far behind to take over from the leader `raft`, which accepts no writes during a
-/// transfer.
+/// Whether the voter on `node` is too far behind to take over from the local leader, `raft`. The group accepts no
+/// writes during a transfer, so they would stall until that voter has caught up.
 pub(super) async fn delays_transfer(raft: &raft::Group, node: NodeId) -> bool {
     let voter = raft.status_now().voters.into_iter().find(|voter| voter.node() == node && *voter != raft.replica());
     let Some(voter) = voter.filter(|_| !planted::is(Bug::BacklogIgnored)) else { return false };

@@ -19,17 +19,17 @@ use super::{Leaders, TransferError};
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum number of concurrent leadership transfers in one batch.
 const AT_ONCE: usize = 16;
-/// The time limit of one transfer. The target may have died, and the next attempt can choose another.
+/// The time limit of one leadership transfer. The target node may have died, and the next attempt can choose another.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an undrain waits for leaderships to return to the node. The periodic check transfers the rest.
+/// How long `flotilla node undrain` waits for leaderships to return to the node. Periodic balancing transfers the rest.
 const GIVE_BACK: Duration = Duration::from_secs(15);
 
-/// How well a node can lead, from best to worst.
+/// How suitable a node is as a leader of Raft groups, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fitness {
     Fit,
     Slow,
-    /// The node is drained or leaving, or another node cannot forward its clients' requests to it.
+    /// The node is drained or being decommissioned, or a broken link keeps another node from forwarding requests to it.
     Unwanted,
     /// The node is down or has failed.
     Unable,
@@ -52,13 +52,15 @@ impl Leaders {
                     balanced_at = Instant::now();
                     self.hand_over(self.preferences(&image)).await;
                 }
-                // A failed node cannot rely on an orderly transfer, so the `verdict` component makes it resign.
+                // A failed node cannot rely on an orderly transfer, so it resigns its leaderships in the `verdict`
+                // module instead.
                 Fitness::Fit | Fitness::Unable => {}
             }
         }
     }
 
-    /// Tries once to transfer each Raft group to the given node. Failures are only logged.
+    /// Tries once to transfer the leadership of each Raft group in `wanted` to the node paired with it. Failures are
+    /// only logged.
     pub(crate) async fn hand_over(&self, wanted: impl IntoIterator<Item = (GroupId, NodeId)>) {
         let transfers = wanted.into_iter().map(async |(group, to)| {
             let moved = timeout(TRANSFER_TIMEOUT, self.transfer_group_waiting(group, to, Instant::now())).await;
@@ -79,7 +81,7 @@ impl Leaders {
 
     fn fitness(&self, image: &Image, node: NodeId) -> Fitness {
         let verdict = self.base.verdicts().of(node);
-        // A link to a failed node does not count against the node at its other end.
+        // A broken link makes `node` a worse leader only if the node at the other end has not failed.
         let is_cut =
             self.base.router.cut_from(node).into_iter().any(|other| !self.base.verdicts().of(other).has_failed());
         if !self.base.is_alive(node) || verdict.has_failed() {
@@ -140,7 +142,7 @@ impl Leaders {
         (node != leader && may_lead()).then_some(node)
     }
 
-    /// Transfers to `node` the partitions whose preferred leader it is. Gives up after `GIVE_BACK`.
+    /// Transfers to `node` the leadership of the partitions that prefer it as their leader. Gives up after `GIVE_BACK`.
     pub(crate) async fn give_back(&self, node: NodeId) {
         let image = self.base.image();
         let mut wanted = Vec::new();

@@ -23,15 +23,17 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The minimum time between two campaigns in one group. Voters reject a candidate until the dead leader's lease
 /// expires.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the lease of a silent leader may outlast the moment at which its node counts as dead. No candidate gets
-/// votes during that time.
+/// Voters reject all candidates until the previous leader's lease expires. This is how long that lease may still last
+/// after missing heartbeats have marked the leader's node as dead.
 const LEASE_LEFT: Duration = Duration::from_millis(500);
-/// How long each live voter is the candidate. Voters take turns, since one with a shorter log cannot win.
+/// After a leader dies, the live voters campaign one at a time, each for this long. They take turns because a voter
+/// with a shorter log cannot win.
 const TURN: Duration = Duration::from_millis(250);
-/// Limits the campaigns per check, so that the death of a node with thousands of leaders does not stall this one.
+/// The maximum number of elections that one check for dead leaders starts, so that the death of a node with thousands
+/// of leaderships does not stall this node.
 const CAMPAIGNS_PER_CHECK: usize = 128;
-/// The time limit for transferring all leaderships. Waking a group, inviting the successor, electing it and hearing of
-/// the result take three to four round trips of up to 250 ms, and several fsyncs.
+/// The time limit for transferring all leaderships before a shutdown. Waking an idle Raft group, inviting the
+/// successor, electing it and hearing of the result take three to four round trips of up to 250 ms, and several fsyncs.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Starts elections in the Raft groups whose leader is dead. Never returns.
@@ -40,7 +42,7 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
     loop {
         sleep(CHECK_INTERVAL).await;
 
-        // A peer port that rejects connections is evidence that the node's process has ended.
+        // If a node's port for inter-node traffic refuses connections, that is evidence that its process has ended.
         peers.refused_connections().into_iter().for_each(|(node, at)| router.refused(node, at));
         if !router.has_dead() {
             orphans.clear();
@@ -77,13 +79,14 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
 
 /// A Raft group whose leader's node is dead.
 struct Orphan {
-    /// When the dead leader's lease expires.
+    /// When the dead leader's lease expires. Voters reject every candidate until then.
     votes_from: Instant,
     campaigned: Option<Instant>,
 }
 
 impl Orphan {
-    /// Returns the number of the current turn, which selects the candidate. Turns advance once the lease has expired.
+    /// Voters take turns to campaign. Returns the number of the current turn, counted from the expiry of the dead
+    /// leader's lease.
     fn turn(&self) -> usize {
         (self.votes_from.elapsed().as_millis() / TURN.as_millis()) as usize
     }
@@ -91,8 +94,8 @@ impl Orphan {
 
 /// Transfers every leadership of this node to a live voter before a shutdown. Gives up after a timeout.
 pub async fn leave(router: &Router) {
-    // Prepare every partition for a planned transfer, even one without a successor, because its next leader may be this
-    // node after the restart.
+    // Announce the transfer to every partition that this node leads, so that a queue can record which messages it has
+    // delivered. Include partitions without a successor, because this node may lead them again after its restart.
     let mut led = router.locals();
     led.retain(|local| local.role().leads);
     join_all(led.iter().map(|local| local.transfers().plan())).await.into_iter().for_each(PlannedTransfer::keep);
@@ -134,7 +137,7 @@ fn successor(
     eligible_followers(router, group, status).into_iter().min_by_key(rank).map(ReplicaId::node)
 }
 
-/// The follower that campaigns in this turn.
+/// Returns the follower whose turn it is to campaign for the leadership of `group`.
 fn candidate(router: &Router, group: GroupId, status: &raft::Status, turn: usize) -> Option<NodeId> {
     let followers = eligible_followers(router, group, status);
     followers.get(turn % followers.len().max(1)).map(|voter| voter.node())

@@ -18,7 +18,8 @@ impl Leaders {
             return Err(RemoteError::failed(format!("the replica on node {to} is still catching up")));
         }
 
-        // The guard marks the transfer as planned until this function returns, which hides it from clients (ADR 069).
+        // While `_planned` lives, the leadership transfer counts as planned and not as a crash. A queue then records
+        // its deliveries first, so that the next leader does not mark all messages as redelivered (ADR 069).
         let local = self.base.router.local(group).filter(|local| local.role().is_leader);
         let _planned = OptionFuture::from(local.as_ref().map(|local| local.transfers().plan())).await;
         raft.transfer_leader(to).await.map_err(RemoteError::failed)

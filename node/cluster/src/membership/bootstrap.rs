@@ -45,13 +45,14 @@ pub enum Error {
     NotFounder(NodeId),
     #[error("node {node} already belongs to cluster {cluster}")]
     AlreadyMember { node: NodeId, cluster: String },
-    /// This condition is temporary, and the joining node retries.
+    /// The node that was asked to admit a new member is not in a cluster yet. The joining node retries.
     #[error("this node does not belong to a cluster yet")]
     NoCluster,
     /// The join request names a different node id or data directory than the connection's handshake.
     #[error("the join request does not match the node id or data directory of its sender")]
     NotItself,
-    /// This condition is temporary, and the joining node retries.
+    /// The joining node's registration has not reached the metadata of the node that admits it. The joining node
+    /// retries.
     #[error("the registration of the joining node has not been replicated to this node yet")]
     NotRegistered,
     #[error(transparent)]
@@ -86,9 +87,10 @@ pub struct Bootstrap {
 #[derive(Default)]
 struct State {
     roster: Option<Roster>,
-    /// The other nodes that responded to the latest round of probes.
+    /// The other nodes that responded when this node last probed its seed addresses.
     sees: BTreeMap<NodeId, Seen>,
-    /// The local address of this node's connections to its seeds. Used if the listener is bound to all addresses.
+    /// This node's IP address on its connections to the seed nodes. It is announced to other nodes if the peer listener
+    /// is bound to all addresses.
     my_ip: Option<IpAddr>,
 }
 
@@ -128,7 +130,7 @@ impl Bootstrap {
         }
     }
 
-    /// Sets the handle through which joining nodes are registered.
+    /// Provides the running `Cluster`, which this node needs in order to register joining nodes with the controller.
     pub fn attach(&self, cluster: Cluster) {
         let _attached_once = self.cluster.set(cluster);
     }
@@ -160,7 +162,8 @@ impl Bootstrap {
     pub fn registration(&self) -> Registration {
         let endpoint = |advertise: &Option<String>, bound: IpAddr, port| {
             let advertised = advertise.as_deref().and_then(host_port);
-            // An empty host is replaced for each client, usually by the address that the client connected to.
+            // Register an empty host for a listener on all addresses or on localhost. Each client is then given a host
+            // that suits it, usually the address that it connected to.
             let is_usual = bound.is_unspecified() || (bound.is_loopback() && !is_loopback_alias(bound));
             let fixed = if is_usual { String::new() } else { bound.to_string() };
             advertised.unwrap_or((fixed, port))

@@ -32,7 +32,8 @@ impl Nodes {
         self.listener_address(node, kind.name(), via)
     }
 
-    /// Like [`Self::address`], but selects the listener by its name in the node's registration.
+    /// Returns the host and port of a listener like [`Self::address`], but selects the listener by its name in the
+    /// node's registration.
     pub fn listener_address(&self, node: NodeId, registered: &str, via: SocketAddr) -> Option<(String, u16)> {
         let image = self.base.image.borrow();
         let listeners = &image.nodes.get(&node)?.listeners;
@@ -46,7 +47,8 @@ impl Nodes {
         let host = if elsewhere {
             peer_host
         } else if node != self.base.node_id() && crate::membership::bootstrap::is_loopback_alias(via) {
-            // The other node listens on 127.0.0.1 or on all addresses, and may not be reached at the alias.
+            // The client connected to a loopback alias such as 127.0.0.2. The other node on this machine listens on
+            // 127.0.0.1 or on all addresses, so only 127.0.0.1 is sure to reach it.
             "127.0.0.1".to_owned()
         } else {
             via.to_string()

@@ -23,9 +23,9 @@ use super::{Metadata, outcome};
 use crate::MetadataChangeError;
 use crate::access::{Caller, Permit, Run};
 
-/// The delay between two attempts to set the initial storage level of a new cluster.
+/// The delay between two attempts to set the initial `storage.version` of a new cluster.
 const RETRY: Duration = Duration::from_millis(200);
-/// How long a request waits for the metadata image to reach the storage level recorded in the data directory.
+/// How long a request waits for this node's metadata to reach the `storage.version` recorded in its data directory.
 const LEVEL_WAIT: Duration = Duration::from_secs(5);
 
 /// A feature whose level applies to the whole cluster.
@@ -82,8 +82,8 @@ impl Metadata {
         Ok(self.features())
     }
 
-    /// Raises a new cluster to the storage level that all its initial nodes support, and retries until that succeeds.
-    /// From level 4 on, the same command applies the initial security settings.
+    /// Raises a new cluster to the `storage.version` that all its initial nodes support, and retries until that
+    /// succeeds. From level 4 on, the same command applies the initial security settings.
     pub async fn begin_storage(self, level: i16) {
         while self.base.image().feature(STORAGE_VERSION) < level {
             let begun = if level >= Level::V4.number() {
@@ -106,12 +106,13 @@ impl Metadata {
         }
     }
 
-    /// Waits briefly, after a start, until the metadata image reaches the storage level recorded in the data directory.
+    /// Waits briefly, after a start, until this node's metadata reaches the `storage.version` recorded in its data
+    /// directory.
     pub async fn await_level(&self) {
         let _or_lower = self.require(Level::V4).await;
     }
 
-    /// Checks that the cluster's storage level is at least `level`. In a new cluster or on a starting node, the
+    /// Checks that the cluster's `storage.version` is at least `level`. In a new cluster or on a starting node, the
     /// metadata image briefly shows a lower level than the data directory, so the check waits for the image before it
     /// fails.
     pub async fn require(&self, level: Level) -> Result<(), LevelTooLow> {
@@ -123,8 +124,8 @@ impl Metadata {
         self.base.image().require(level)
     }
 
-    /// Whether the storage level is at least 3. Some features of that level have a fallback for lower levels. Newer
-    /// features have none, and their commands are rejected below the level that they need.
+    /// Whether `storage.version` is at least 3. Callers use this to choose a fallback for lower versions. Features of
+    /// later versions have no fallback: their commands are rejected below the version that they need.
     pub async fn has_level3(&self) -> bool {
         self.require(Level::V3).await.is_ok()
     }
@@ -138,7 +139,8 @@ impl Metadata {
         nodes: impl Iterator<Item = NodeId>,
     ) -> Option<Reply> {
         let Command::Upgrade(update) = command else { return None };
-        // A node that does not support level 2 cannot decode the upgrade command at all.
+        // Require support for at least `storage.version` 2, because older nodes cannot decode the upgrade command at
+        // all.
         let level = update.storage_version()?.max(Level::V2.number());
         let directory = self.base.peers.directory();
         let known = |node: &NodeId| directory.storage_known_by(*node, image.nodes.get(node)?.store);
@@ -174,8 +176,8 @@ impl Metadata {
         }
         match InitialCredentials::decode(&self.access.settings().initial_credentials) {
             Some(credentials) => changes.extend(credentials.into_changes()),
-            // If the CA cannot be created, the node stays unready, and its readiness message tells the operator what to
-            // do.
+            // If the cluster's certificate authority cannot be created, the node stays unready, and its readiness
+            // message tells the operator what to do.
             None => changes.extend(self.access.new_authority().ok().map(SecurityChange::FirstAuthority)),
         }
         changes

@@ -22,8 +22,9 @@ impl Metadata {
         }
         throttle.mutate().await;
 
-        // The quota is charged for the partitions that were actually created or deleted, less the one that `mutate` has
-        // charged. A separate task does this, so that a client cannot avoid the charge by disconnecting.
+        // Charge the client's quota for the partitions that were actually created or deleted, less the one that
+        // `throttle.mutate()` has charged. A separate task does this, so that a client cannot avoid it by
+        // disconnecting.
         let metadata = self.clone();
         let (counted, reply) = oneshot::channel();
         tokio::spawn(self.base.tasks.finite("counted mutation", async move {

@@ -9,7 +9,8 @@ use model::GroupId;
 use node_base::Base;
 use tokio::time::{Instant, sleep};
 
-/// How long a request waits for recent changes. This covers an election and the heartbeat that announces its result.
+/// How long a request waits for recent cluster changes, such as a new topic or leader, to reach this node. This covers
+/// an election and the heartbeat that announces its result.
 pub const NEWS_TIMEOUT: Duration = Duration::from_millis(1_500);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -29,7 +30,7 @@ fn has_heard_all(base: &Base) -> bool {
     base.image().nodes.keys().all(|node| *node == base.node_id() || base.router.peer(*node).is_some())
 }
 
-/// Polls until the condition `holds` is true or `deadline` has passed.
+/// Polls the function `holds` until it returns true or `deadline` has passed.
 pub(crate) async fn wait_until(deadline: Instant, holds: impl Fn() -> bool) {
     while !holds() && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;

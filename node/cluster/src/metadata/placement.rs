@@ -10,8 +10,9 @@ pub(crate) fn is_exclusive(image: &Image, topic: &str) -> bool {
     queue.is_some_and(|queue| queue.spec.exclusive.is_some())
 }
 
-/// Makes a command that creates partitions treat failed nodes as dead, provided that a majority of the nodes remains.
-/// Other commands are unchanged, because a node that counts as dead can be removed or replaced.
+/// Keeps a command that creates partitions from placing them on failed nodes, by listing those nodes as dead, provided
+/// that a majority of the nodes remains. Other commands are unchanged, because they could remove or replace a node that
+/// is listed as dead.
 pub(super) fn avoid_failed_nodes(mut command: Command, image: &Image, router: &Router) -> Command {
     if let Command::Place { terms, what } = &mut command
         && chooses_nodes(what)

@@ -45,8 +45,8 @@ impl Metadata {
         names
     }
 
-    /// Raises the replication factor of new topics from two to three, if that setting is enabled and at least three
-    /// nodes are not being decommissioned. A topic with an explicit replica assignment is left unchanged.
+    /// Raises the replication factor of new topics from two to three, if `three.replicas.for.two.enable` is set and at
+    /// least three nodes are not being decommissioned. A topic with an explicit replica assignment is left unchanged.
     pub fn make_three_of_two(&self, create: &mut CreateTopics) {
         let image = self.base.image();
         let mut resources = [ConfigResource::Node(self.base.node_id()), ConfigResource::Cluster].into_iter();

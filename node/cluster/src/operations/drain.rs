@@ -78,7 +78,8 @@ impl ClusterAdmin {
                 .await
                 .map_err(|error| Error::Unavailable(error.to_string()))?;
             let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
-            // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
+            // A decommissioned node never becomes a controller voter, so this check of the voters cannot be outdated
+            // when the controller commits the removal.
             if quorum.members.iter().any(|member| member.node == node && member.votes) {
                 against.push("the node is a voter in the controller quorum".to_owned());
             }
@@ -172,7 +173,7 @@ impl Operations {
             let accepts = |piece: &Piece, loss| force || is_wanted(piece, loss) || is_exclusive(&image, &piece.topic);
             let departure = balance::plan_departure(fleet, node, accepts);
 
-            // The exclusive queues of a node that is down are about to be deleted.
+            // An exclusive queue cannot move, but does not block the decommission: it is deleted with its connection.
             let mut stays = departure.stays;
             stays.retain(|stay| !is_exclusive(&image, &stay.topic));
             if !stays.is_empty() {

@@ -179,7 +179,8 @@ impl Planner {
             cuts.insert(other.id, other.cut_from);
         }
 
-        // A failed node may still be a leader, but cannot be relied on to report its followers' progress.
+        // If `node` has failed, do not measure the replicas' backlogs. It may still be a leader, but cannot be relied
+        // on to report its followers' progress.
         let verdict = self.base.router.verdicts().of(node);
         let checks_backlogs = !verdict.has_failed() && !planted::is(Bug::BacklogIgnored);
         let image = self.base.image();
@@ -187,7 +188,8 @@ impl Planner {
         fleet.pieces.retain(|piece| piece.replicas.contains(&node));
         for piece in &mut fleet.pieces {
             piece.well = backlog::connected(&(&piece.well & &remaining), &cuts);
-            // An idle group sleeps only while all its live replicas have the whole log, so it needs no measurement.
+            // An idle Raft group sleeps (stops its heartbeats) only while all its live replicas have the whole log, so
+            // a sleeping group has no backlog to measure.
             if checks_backlogs
                 && backlog::has_majority(piece)
                 && let Some(group) = group_of(&image, piece)

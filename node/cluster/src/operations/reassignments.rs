@@ -22,9 +22,9 @@ use tokio::time::{sleep, timeout};
 use crate::Metadata;
 use crate::access::Permit;
 
-/// How often a running change is advanced.
+/// How often a partition's leader tries the next step of a running reassignment.
 const TICK: Duration = Duration::from_millis(100);
-/// A step that is not committed within this time is planned again.
+/// A step of a Raft membership change that is not committed within this time is planned again.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
 /// Changes the Raft membership of the partitions that this node leads.
@@ -54,7 +54,8 @@ impl Reassignments {
             for (group, revision) in &changing {
                 let is_old = known.get(group) == Some(revision) && planted::is(Bug::ChangeForgotten);
                 if !is_old && self.leads(*group) && !drivers.contains_key(group) {
-                    // The next round starts a driver again if the change is not finished.
+                    // If this task ends before the reassignment is finished, the next iteration of the loop starts a
+                    // new task.
                     let driver = self.base.tasks.restartable("replica change", self.clone().drive_change(*group));
                     drivers.insert(*group, running.spawn(driver));
                 }
@@ -77,7 +78,7 @@ impl Reassignments {
         self.base.router.local(group).is_some_and(|local| local.role().leads)
     }
 
-    /// Carries out the change of one partition, until it is finished or another node leads.
+    /// Carries out the reassignment of one partition, until it is finished or another node leads.
     async fn drive_change(self, group: GroupId) {
         let mut confirmed = None;
         while let Some((local, partition)) = self.led_change(group) {
@@ -85,7 +86,7 @@ impl Reassignments {
             let term = raft.status_now().term;
             if confirmed != Some(term) {
                 // Reporting an empty set of voters changes nothing, but the round trip through the controller ensures
-                // that this node's metadata image is newer than its election.
+                // that this node's copy of the metadata is newer than its election as the partition's leader.
                 if self.report(&partition, BTreeSet::new()).await.is_ok() {
                     confirmed = Some(term);
                 }
@@ -145,8 +146,9 @@ impl Reassignments {
     }
 }
 
-/// Returns the partitions whose replicas are changing, each with the revision of its assignment. `known` is the result
-/// for metadata `version`, which avoids a scan of all partitions if the changes since then are available.
+/// Returns the partitions whose replicas are changing, each with the revision of its assignment. `known` is this
+/// function's previous result, for metadata `version`. If `image` still lists the changes since that version, only
+/// those and `known` are checked instead of all partitions.
 fn changing(image: &Image, known: &BTreeMap<GroupId, u32>, version: u64) -> BTreeMap<GroupId, u32> {
     let candidates: Vec<_> = match image.changed_since(version) {
         Some(changed) => changed.keys().chain(known.keys()).filter_map(|group| image.placed(*group)).collect(),

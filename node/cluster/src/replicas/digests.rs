@@ -55,7 +55,7 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Two replicas of one group.
+/// Two replicas of one Raft group whose state checksums are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Pair {
     group: GroupId,
@@ -91,7 +91,7 @@ impl Pair {
 pub struct Digests {
     base: Arc<Base>,
     replicas: LocalReplicas,
-    /// The differences that this node knows of.
+    /// The pairs of replicas whose states this node has found to differ.
     differences: Arc<Mutex<BTreeMap<Pair, Difference>>>,
 }
 
@@ -149,7 +149,7 @@ impl Digests {
         ahead.map(|replica| (Pair::of(leader, replica), Comparison::DifferAt(last + 1))).collect()
     }
 
-    /// Updates the known differences, the log and the metrics.
+    /// Records which pairs of replicas have begun or ceased to differ, logs those changes and updates the metrics.
     fn record_verdicts(&self, verdicts: &BTreeMap<Pair, Comparison>) {
         let image = self.base.image();
         let mut known = self.differences.lock();
@@ -203,7 +203,7 @@ impl Digests {
                 digests,
             });
 
-            // A digest of a large state takes a while, and the next one must not starve other tasks.
+            // Computing the checksum of a large state takes a while, so let other tasks run between Raft groups.
             yield_now().await;
         }
         NodeDigests { replicas, damaged: damaged_replicas(&self.base) }

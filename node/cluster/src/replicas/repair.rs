@@ -23,13 +23,15 @@ use crate::Cluster;
 use crate::access::Permit;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
-/// The maximum number of replicas that one round quarantines, and also the maximum that it rebuilds.
+/// The maximum number of damaged replicas that one repair pass quarantines (takes out of Raft), and also the maximum
+/// that it rebuilds.
 const REPLICAS_PER_ROUND: usize = 16;
-/// How many times a round checks the other replicas while it waits for them to catch up or to elect a leader.
+/// How many times the repair of a damaged replica polls the partition's other replicas, while it waits for them to
+/// catch up or to elect a leader.
 const CATCH_UP_CHECKS: usize = 10;
 const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The damage reports of the nodes that have responded.
+/// For each node that has responded, its report of which of its replicas are damaged.
 type Reports = BTreeMap<NodeId, NodeDigests>;
 
 /// The background task that quarantines and rebuilds this node's damaged replicas.
@@ -43,9 +45,10 @@ impl Repairer {
         Self { cluster, groups }
     }
 
-    /// Runs a repair round periodically, and whenever a read detects damage. Never returns.
+    /// Repairs this node's damaged replicas periodically, and whenever a read detects damage. Never returns.
     pub async fn run(self) {
-        // Two replicas that try to quarantine themselves at the same moment both fail, so the nodes' intervals differ.
+        // Each node uses a slightly different interval. If two damaged replicas of a partition try to quarantine
+        // themselves at the same moment, both attempts fail.
         let interval = ROUND_INTERVAL + Duration::from_millis(10) * (self.cluster.node_id().0 % 100);
         loop {
             let _found_or_due = timeout(interval, self.cluster.log_reader.damage().found()).await;
@@ -135,8 +138,9 @@ impl Repairer {
         nodes
     }
 
-    /// Returns the partition's group once enough other replicas hold the entries that were committed at the first
-    /// check. Being in sync is not sufficient: such a replica may lack the entries of the last 30 seconds.
+    /// Waits until a majority of the partition's replicas, not counting this node's, has reached the commit index that
+    /// the leader reports first. Returns the group id, or `None` on a timeout. Being in sync is not sufficient: an
+    /// in-sync replica may lack the entries of the last 30 seconds.
     async fn await_catch_up(&self, partition: &Partition, reports: &Reports) -> Option<GroupId> {
         let group = partition.group;
         let me = self.cluster.node_id();

@@ -3,7 +3,7 @@
 //! Each node records the permissions that its clients lack. This file gathers those records, finds the rule that
 //! decides each one, and suggests the command that grants the permission. Enabling authorization (the mode `closed`)
 //! fails while permissions are missing, unless it is forced. *Strict* authorization checks additional permissions, and
-//! needs storage level 5.
+//! needs `storage.version` 5.
 //!
 //! Invariant: each record is evaluated again whenever it is listed, so it disappears as soon as a rule allows it.
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +80,8 @@ impl ClusterSecurity {
         };
         let (permission, verdict) = (&permissions[place], judge(&permissions[place]));
 
-        // The permissions from index `usual` on are enforced only by strict authorization.
+        // `permissions[usual..]` are the additional permissions that only strict authorization enforces. Without strict
+        // authorization, a request that lacks only those is allowed.
         let is_lenient = self.access.switches().is_lenient() || image.require(Level::V5).is_err();
         let allowed = is_lenient && place >= usual;
         let why = if allowed {
@@ -118,8 +119,8 @@ impl ClusterSecurity {
         Gathered { rows, lacks }
     }
 
-    /// Returns those of a user's recorded permissions that the current rules still do not grant. Records of a user or a
-    /// virtual host that does not exist are left out, because no rule could grant them.
+    /// Returns the permissions that a user was recorded as lacking, and that the current rules still do not grant.
+    /// Records of a user or a virtual host that does not exist are left out, because no rule could grant them.
     fn still_missing(&self, user: &str, lacks: &[Lack]) -> Vec<MissingPermission> {
         let image = self.base.image();
         let is_open = |(lack, verdict): &(&Lack, AccessDecision)| {
@@ -134,7 +135,7 @@ impl ClusterSecurity {
         };
         let mut open = by_family(lacks.iter().map(|lack| (lack, judge(lack))).filter(is_open).collect());
 
-        // Leave out a permission if granting another listed permission would imply it.
+        // Do not report a missing permission if granting another missing permission would imply it.
         let allowable = open.iter().filter(|(_, (_, verdict))| !verdict.is_denial());
         let implied = allowable.flat_map(|(_, (family, _))| implied_by(&family.permission));
         let implied: BTreeSet<Permission<'static>> = implied.map(|permission| permission.owned()).collect();
@@ -156,8 +157,8 @@ impl ClusterSecurity {
         kept.into_iter().zip(&judged).zip(remedies(user, &judged)).map(row).collect()
     }
 
-    /// Sets the authorization mode, and returns the nodes that have not confirmed it. From storage level 5 on, enabling
-    /// authorization also makes it strict, even if it is already enabled.
+    /// Sets the authorization mode, and returns the nodes that have not confirmed it. From `storage.version` 5 on,
+    /// enabling authorization also makes it strict (it checks additional permissions), even if it is already enabled.
     ///
     /// # Errors
     /// Unless `is_forced` is set, enabling fails with `WouldRefuse` if unauthenticated clients are in use, and with
@@ -186,7 +187,8 @@ impl ClusterSecurity {
         if rejects_more && !is_forced {
             let Gathered { rows, lacks } = self.missing_permissions().await;
 
-            // A deny ACL is intentional, and a request that is already denied is not affected by this change.
+            // Only requests that work today and would start to fail prevent enabling authorization. Skip those that a
+            // deny ACL rejects on purpose, and those that are denied already.
             let unmeant = rows.iter().filter(|one| !one.denied && (one.served || !is_closed));
             let causes: Vec<String> =
                 unmeant.map(|one| format!("{} may not {}", one.user, one.action)).chain(lacks).collect();
@@ -217,8 +219,8 @@ impl ClusterSecurity {
     }
 }
 
-/// Merges the records of each `Family` of similar permissions into the latest one, and adds up their request counts.
-/// Records that a deny ACL matches are merged separately from the others.
+/// Merges the records of missing permissions that differ only in a generated name, such as a NATS inbox (a `Family`).
+/// Keeps the latest record and adds up the request counts. Records that a deny ACL matches are merged separately.
 fn by_family(open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
     let mut families = BTreeMap::<(Family, bool), (Lack, Judged)>::new();
     for (lack, verdict) in open {

@@ -1,5 +1,6 @@
 //! Normalizes a client's config into the name and value that the controller stores, and suggests the correct key if the
-//! client has used a wrong one. These rules run before replication, so they can change without a new storage level.
+//! client has used a wrong one. These rules run before replication, so changing them needs no new
+//! `storage.version`.
 //!
 //! Invariant: the values of sensitive and unknown keys are replaced by a placeholder here. A node never uses such a
 //! value, and no secret can thus reach a log, a snapshot or a response.
@@ -23,17 +24,19 @@ enum IntakeError {
          of {most} bytes (limits.request_bytes_max in the node's config file)"
     )]
     ExceedsRequestSize { key: &'static str, value: String, most: usize },
-    /// [`Key::check`] rejects the value.
+    /// The value is not valid for the config key, according to [`Key::check`].
     #[error("{reason}")]
     FailedCheck { reason: String },
 }
 
-/// Normalizes the configs of one request, according to the cluster's storage level and this node's request size limit.
+/// Normalizes the configs of one request, according to the cluster's `storage.version` and this node's request size
+/// limit.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigIntake {
     has_level3: bool,
     has_level6: bool,
-    /// Set below storage level 5, where Kafka clients may set and delete the keys of level 5 like unknown keys.
+    /// True while `storage.version` is below 5. Kafka clients may then set and delete the config keys that version 5
+    /// introduces as if they were unknown keys, so an invalid value is no error.
     is_lenient: bool,
     request_bytes_max: usize,
 }
@@ -51,7 +54,8 @@ impl ClusterSettings {
 }
 
 impl ConfigIntake {
-    /// Makes invalid values of level 5 keys an error at every storage level. This suits requests that a person types.
+    /// Rejects invalid values of the config keys that `storage.version` 5 introduces, even below that version. Use it
+    /// for requests that a person types, who should learn of a mistake.
     pub fn strict(self) -> Self {
         Self { is_lenient: false, ..self }
     }
@@ -101,7 +105,7 @@ impl ConfigIntake {
             "max.message.bytes" | "message.max.bytes" if value.parse::<usize>().is_ok_and(|bytes| bytes > most) => {
                 Err(IntakeError::ExceedsRequestSize { key: key.name, value: value.to_owned(), most })
             }
-            // Versions that predate storage level 3 accept only `producer` as the compression type.
+            // Below `storage.version` 3, nodes may run a release that accepts only `producer` as the compression type.
             "compression.type" if !self.has_level3 && key.check(value).is_ok() => Ok("producer".to_owned()),
             // Kafka reads every negative size as no limit.
             "retention.bytes" | "log.retention.bytes" if value.parse::<i64>().is_ok_and(i64::is_negative) => {
@@ -124,8 +128,8 @@ impl ConfigIntake {
 }
 
 /// Returns an error message if the unknown `name` is a mistaken form of a known key. For example, silently accepting
-/// `log.retention.hours=8760` would still delete records after the default of one week. A name that resembles a key of
-/// storage level 5 is accepted, for compatibility with programs that set and delete it.
+/// `log.retention.hours=8760` would still delete records after the default of one week. A name that resembles a key
+/// introduced by `storage.version` 5 is accepted, for compatibility with programs that set and delete it.
 fn rejection(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
     let (meant, advice) = misplaced(resource, name, value)?;
     (meant.checked_from() != Some(Level::V5)).then_some(advice)

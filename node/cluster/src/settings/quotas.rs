@@ -22,8 +22,8 @@ impl ClusterSettings {
         Ok(self.base.image().quotas().clone())
     }
 
-    /// Applies or rejects each change independently, and records the successful ones in the audit log. `dry_run` checks
-    /// only the caller's permission and the storage level.
+    /// Applies or rejects each quota change independently, and records the successful ones in the audit log. `dry_run`
+    /// checks only the caller's permission and the cluster's `storage.version`.
     ///
     /// # Errors
     /// The caller may not alter the cluster's configs, or the controller does not respond.
@@ -52,7 +52,7 @@ impl ClusterSettings {
         Ok(results)
     }
 
-    /// [`Self::change_quotas`] for one change.
+    /// Applies a single quota change. See [`Self::change_quotas`].
     pub async fn change_quota(&self, caller: &Caller, change: QuotaChange) -> Result<(), MetadataChangeError> {
         Ok(outcome::only(self.change_quotas(caller, vec![change], false).await?)??)
     }

@@ -28,18 +28,18 @@ const CONNECTION: Limit = Limit { rate: 20, burst: 100 };
 const NODE: Limit = Limit { rate: 100, burst: 500 };
 /// How long requests for a topic name fail immediately after the controller has rejected that name.
 const REFUSED_FOR: Duration = Duration::from_secs(5);
-/// The delay before the next batch if the controller could not be reached.
+/// The delay before the next batch of topics is sent to the controller, if the controller could not be reached.
 const PAUSE: Duration = Duration::from_millis(200);
 
 struct Limit {
-    /// Topics per second.
+    /// The sustained number of topics that may be created per second.
     rate: u64,
     burst: u64,
 }
 
 impl Limit {
     fn meter(self) -> Meter {
-        // The meter admits one topic without accumulated credit, so it needs credit for only `burst - 1` topics.
+        // The rate limiter admits one topic without accumulated credit, so it needs credit for only `burst - 1` topics.
         Meter::new(self.rate * QUOTA_UNIT, Duration::from_millis((self.burst - 1) * 1_000 / self.rate))
     }
 }
@@ -95,7 +95,7 @@ impl PendingTopics {
         taken
     }
 
-    /// Completes the batch in flight, and remembers the names that the controller has rejected.
+    /// Marks the batch of topic creations in flight as done, and remembers the names that the controller has rejected.
     fn settle(&self, refused: Vec<String>) {
         let mut names = self.names.lock();
         names.under_way.clear();

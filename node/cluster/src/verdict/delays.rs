@@ -5,15 +5,16 @@ use std::time::Duration;
 use storage::WriteDelay;
 use tokio::time::Instant;
 
-/// Shorter than the 100 ms period of a container's CPU limit, which a timer with the same period would not notice.
+/// How often the CPU and disk delays are sampled. It is shorter than the 100 ms period of a container's CPU limit,
+/// because a timer with the same period would not notice the throttling.
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 const WINDOW: Duration = Duration::from_secs(8);
 /// The maximum delay that one sample contributes, so that a single long pause never looks like CPU starvation.
 const PAUSE_MAX: Duration = Duration::from_millis(1_500);
 /// The disk counts as delayed while a single write has been running this long.
 const WRITE_DELAYED: Duration = Duration::from_millis(500);
-/// The disk also counts as delayed while a write has been queued this long. A shorter queue is normal under full load,
-/// because the fastest majority sets the pace.
+/// The disk also counts as delayed while a write has been queued this long. A shorter wait is normal under full load:
+/// writes commit at the pace of the fastest majority, so a slower disk builds up a queue.
 const QUEUE_DELAYED: Duration = Duration::from_secs(3);
 /// The disk counts as hung while a single write has been running this long.
 const WRITE_HUNG: Duration = Duration::from_secs(8);
@@ -30,7 +31,8 @@ struct Sample {
 }
 
 impl Delays {
-    /// Adds a sample. `timer_delay` is how late the timer for this sample fired.
+    /// Records one measurement of the CPU and disk delays. `timer_delay` is how late the sampling timer fired, which
+    /// shows how long this process waited for a CPU.
     pub(super) fn sample(&mut self, timer_delay: Duration, write: WriteDelay) {
         while self.samples.front().is_some_and(|sample| sample.taken.elapsed() >= WINDOW) {
             self.samples.pop_front();

@@ -27,8 +27,8 @@ impl OutageWatch {
         Self { verdict, is_in_process, has_used_log: Arc::new(SetOnce::new()) }
     }
 
-    /// Records that the connection depends on a replicated log. From then on, the listener drops the connection in an
-    /// outage, even in the middle of a request.
+    /// Records that the connection depends on a replicated log. From then on, the listener drops the connection if this
+    /// node goes out of service, even in the middle of a request.
     ///
     /// # Errors
     /// The outage has already begun, so the caller should not start its request.
@@ -42,8 +42,8 @@ impl OutageWatch {
         if verdict.disconnects_clients && !self.is_in_process { verdict.outage().map(Outage) } else { None }
     }
 
-    /// Waits for an outage. A protocol that can tell its client the reason calls this instead of
-    /// [`Self::note_log_use`], and closes the connection itself.
+    /// Waits until this node goes out of service and disconnects its clients. A protocol that can tell its client the
+    /// reason calls this instead of [`Self::note_log_use`], and closes the connection itself.
     pub async fn begun(&self) -> Outage {
         let mut verdict = self.verdict.clone();
         loop {
@@ -56,7 +56,8 @@ impl OutageWatch {
         }
     }
 
-    /// Waits until the listener must drop the connection.
+    /// Waits until this node is out of service and the connection has used a replicated log. The listener then drops
+    /// the connection.
     pub(crate) async fn must_drop(&self) {
         self.has_used_log.wait().await;
         self.begun().await;

@@ -1,6 +1,6 @@
 //! Tests the link to every other node with a request that is larger than one packet, which detects MTU problems. The
-//! response carries that node's progress report. A node whose peer port is blocked receives no heartbeats, so these
-//! responses are its only source of such reports.
+//! response carries that node's report on its own health. A node whose peer port is blocked receives no heartbeats, so
+//! these responses are its only source of such reports.
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -12,9 +12,9 @@ use node_base::peer::Peers;
 use node_base::peer::link::Failure;
 use node_base::router::{ProgressReport, Router};
 
-/// The number of rounds between a response and the next probe.
+/// How many health checks (two per second) pass between a node's response and the next probe of that node.
 const PAUSE_ROUNDS: u32 = 3;
-/// A node is unreachable after this many rounds without a response.
+/// A node counts as unreachable after this many health checks (two per second) without a response to a probe.
 const UNREACHABLE_ROUNDS: u32 = 10;
 
 #[derive(Default)]
@@ -28,7 +28,8 @@ struct Probe {
 }
 
 impl Probes {
-    /// Collects responses, sends the probes that are due, and returns the unreachable nodes. Call it once per round.
+    /// Collects responses, sends the probes that are due, and returns the unreachable nodes. Call it once per health
+    /// check, because it measures time by counting its calls.
     pub(super) fn advance(&mut self, peers: &Peers, router: &Router) -> BTreeSet<NodeId> {
         let members: BTreeSet<NodeId> = peers.directory().members().iter().map(|member| member.node).collect();
         self.0.retain(|node, _| members.contains(node));
@@ -44,7 +45,8 @@ impl Probe {
         self.silent_rounds = self.silent_rounds.saturating_add(1);
         if let Some(report) = self.take_response() {
             self.silent_rounds = 0;
-            // If the node's heartbeats arrive, they carry a more recent report than this response.
+            // Use the health report in the probe's response only if the node's heartbeats do not arrive, because they
+            // carry a more recent one.
             if !router.is_alive(node) {
                 router.verdicts().record(node, report);
             }

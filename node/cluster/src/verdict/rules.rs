@@ -1,5 +1,6 @@
-//! Decides this node's verdict from the measurements of each round, without any I/O. A verdict changes only after
-//! several consecutive rounds have contradicted it, which keeps leaders and clients from moving back and forth.
+//! Decides this node's verdict (healthy, slow, failed or out of service) from measurements, without any I/O. The rules
+//! run twice a second, and each run is a *round*. A verdict changes only after several consecutive rounds have
+//! contradicted it, which keeps leaders and clients from moving back and forth.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::NodeId;
@@ -8,7 +9,8 @@ use node_base::router::{NodeFault, Verdict};
 
 use super::survey::Survey;
 
-/// A network fault must last for a while, because the other nodes need a few seconds to reconnect after a restart.
+/// A network fault is confirmed only after several seconds, because the other nodes need that long to reconnect after
+/// this node restarts.
 const NETWORK: Hysteresis = Hysteresis { begin_rounds: 8, end_rounds: 2 };
 const HUNG_DISK: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 4 };
 /// A slow node looks healthy as soon as it has given up its leaderships, so it must stay fast for a long time to
@@ -18,11 +20,11 @@ const OUTAGE: Hysteresis = Hysteresis { begin_rounds: 3, end_rounds: 2 };
 /// When shared storage stalls, the nodes notice at different times. The first node to notice waits longer before it
 /// goes out of service, so that it learns whether the other nodes are affected too.
 const OUTAGE_AMONG_SLOW_NODES: Hysteresis = Hysteresis { begin_rounds: 15, ..OUTAGE };
-/// How many rounds a node that reaches no majority keeps its clients. Afterward it may go out of service, although it
-/// cannot know whether a healthier node exists.
+/// For how many health checks (two per second) a node that reaches no majority keeps its clients. Afterward it may go
+/// out of service, although it cannot know whether a healthier node exists.
 const ISOLATION_ROUNDS: u32 = 20;
 
-/// This node's own observations in one round, in addition to the progress reports in the `Survey`.
+/// What this node observes about itself in one health check, in addition to the nodes' reports in the `Survey`.
 #[derive(Clone, Copy)]
 pub(super) struct Observation {
     pub is_disk_hung: bool,
@@ -38,7 +40,7 @@ pub(super) struct Rules {
     slowness: ConfirmedFault,
     outage: ConfirmedFault,
     rounds_without_majority: u32,
-    /// For how many rounds the probes between two running nodes have failed.
+    /// For each pair of running nodes, the number of consecutive health checks in which the probes between them failed.
     unlinked_rounds: BTreeMap<[NodeId; 2], u32>,
 }
 
@@ -54,10 +56,12 @@ impl Rules {
         let slowness = self.slowness.update(slowness(survey), SLOWNESS);
         let failure = hung_disk.or(network);
 
-        // After an isolation, heartbeats resume before the probes do. An outage must not begin in between.
+        // When an isolated node reconnects, its heartbeats work again before its link probes do. The node must not go
+        // out of service in between.
         let is_reconnecting =
             network == Some(NodeFault::Isolated) && observation.heartbeats_reach_majority && !self.outage.is_active();
-        // A confirmed disk fault outlasts the hung write. That delay may prolong an outage, but must not begin one.
+        // The disk fault stays confirmed for a while after the hung write has completed. During that time it may keep
+        // the node out of service, but must not take the node out of service.
         let is_disk_unusable = hung_disk.is_some() && (observation.is_disk_hung || self.outage.is_active());
         let serves_nothing = is_disk_unusable || !(observation.logs_work || is_reconnecting);
         let is_isolated = self.rounds_without_majority >= ISOLATION_ROUNDS && !planted::is(Bug::IsolationIgnored);
@@ -77,7 +81,8 @@ impl Rules {
     }
 }
 
-/// Classifies this round's network fault. A node whose probes work in both directions with a majority has none.
+/// Returns the network fault that this node currently observes, if any. A node whose probes work in both directions
+/// with a majority has none.
 fn network_fault(survey: &Survey, observation: Observation) -> Option<NodeFault> {
     if survey.is_linked_to_majority() {
         None
@@ -102,7 +107,7 @@ fn has_faster_majority(survey: &Survey, fault: NodeFault) -> bool {
     survey.has_majority(|node| survey.reports.get(&node).is_some_and(|report| report.outperforms(fault)))
 }
 
-/// How many rounds in a row it takes to confirm that a fault has begun or ended.
+/// How many consecutive health checks (two per second) it takes to confirm that a fault has begun or ended.
 #[derive(Clone, Copy)]
 struct Hysteresis {
     begin_rounds: u32,

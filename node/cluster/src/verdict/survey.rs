@@ -1,4 +1,5 @@
-//! Combines the progress reports of all nodes to determine which links work and which node could lead. Does no I/O.
+//! Combines the reports of all nodes on their own health, to determine which links work and which node could lead. Does
+//! no I/O.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{GroupId, NodeId};
@@ -8,7 +9,7 @@ pub(super) struct Survey {
     pub me: NodeId,
     /// The nodes that count toward a majority of the cluster.
     pub nodes: BTreeSet<NodeId>,
-    /// The current progress reports, including this node's. A node that is down has none.
+    /// Each node's latest report on its own health, including this node's. A node that is down has none.
     pub reports: BTreeMap<NodeId, ProgressReport>,
 }
 

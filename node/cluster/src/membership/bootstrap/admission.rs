@@ -93,7 +93,8 @@ async fn check_replacement(cluster: &Cluster, node: NodeId) -> Result<(), Reject
         return Err(Rejection::RecentlyHeard(node));
     }
 
-    // The controller's own group needs no check: it can commit the replacement only if it has a majority.
+    // The controller's Raft group needs no majority check: without a majority, it cannot commit the replacement of the
+    // node's data directory anyway.
     let image = cluster.image();
     let mut partitions = image.groups_of_node(node);
     match partitions.find(|(_, _, partition)| !has_live_majority_without(cluster, partition, node)) {
@@ -110,13 +111,13 @@ fn has_live_majority_without(cluster: &Cluster, partition: &Partition, node: Nod
     let behind = cluster.replicas().behind(partition.group);
     let is_live = |replica: &ReplicaId| {
         let host = replica.node();
-        // A new replica becomes a voter only after it has caught up.
+        // A replica that a reassignment is adding counts as in sync, because it votes only after it has caught up.
         let is_in_sync = !behind.contains(&host) || partition.adding.contains(replica);
         host != node && cluster.is_alive(host) && partition.replica_on(host) == Some(*replica) && is_in_sync
     };
     let has_majority = |voters: Vec<ReplicaId>| voters.iter().filter(|voter| is_live(voter)).count() > voters.len() / 2;
 
-    // Only a leader reports which replicas are out of sync or quarantined.
+    // Require a leader, because only a leader reports which replicas are out of sync or quarantined as damaged.
     let has_leader = cluster.leader(partition.group).node.is_some();
     has_leader && has_majority(partition.before().collect()) && has_majority(partition.wanted().collect())
 }

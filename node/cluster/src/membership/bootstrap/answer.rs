@@ -45,7 +45,8 @@ impl Bootstrap {
         Seen { me, cluster, expect: self.config.bootstrap_expect, sees, founding, storage }
     }
 
-    /// Becomes an initial node of the cluster that another node has created. Returns once the roster is on disk.
+    /// Becomes an initial node of the cluster that another node has created. Returns once this node's membership is on
+    /// disk.
     pub(super) fn take_part(&self, founding: &Founding) -> Result<(), Error> {
         let me = self.me();
         if self.config.cluster_id.as_ref().is_some_and(|configured| *configured != founding.cluster) {
@@ -66,8 +67,8 @@ impl Bootstrap {
         self.begin(founding)
     }
 
-    /// Records a new cluster in the data directory. The storage level is raised before the roster is stored, because
-    /// the controller's first log entry may already need that level.
+    /// Records a new cluster in the data directory. The directory's `storage.version` is raised before the membership
+    /// is stored, because the controller's first log entry may already need that version.
     pub(super) fn begin(&self, founding: &Founding) -> Result<(), Error> {
         self.raise_storage(founding.storage)?;
         self.decide(Roster::founded(&self.me(), founding))

@@ -1,6 +1,6 @@
 //! The roster is one durable record in the data directory. It says which cluster the directory belongs to, and how the
-//! node starts its replica of the controller. This file also stores the directory's storage level, and the mark that
-//! forbids further use of the directory.
+//! node starts its replica of the controller. This file also stores the directory's `storage.version`, and the mark
+//! that forbids further use of the directory.
 use model::ReplicaId;
 use node_base::peer::directory::Member;
 use node_base::peer::messages::{Founding, Joined};
@@ -11,7 +11,7 @@ use super::{Bootstrap, Error};
 /// The parameters with which this node starts its replica of the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerStart {
-    /// This node's replica of the controller.
+    /// The id of this node's replica in the controller's Raft group.
     pub replica: ReplicaId,
     /// The controller's initial voters, or `None` on a node that joined an existing cluster.
     pub founders: Option<Vec<ReplicaId>>,
@@ -21,11 +21,12 @@ pub struct ControllerStart {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     pub cluster: String,
-    /// This node's replica of the controller.
+    /// The id of this node's replica in the controller's Raft group.
     pub replica: ReplicaId,
     /// The cluster's initial nodes. Empty if this node joined later.
     pub founders: Vec<Member>,
-    /// The members at the time when this node became one. Their addresses are used until the metadata is available.
+    /// The cluster's members at the time when this node became a member. This node uses their addresses until it has
+    /// the cluster's metadata.
     pub members: Vec<Member>,
 }
 
@@ -72,7 +73,7 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Stores `roster` durably and wakes the task that waits for a cluster. Storing the same decision again has no
+    /// Stores `roster` durably, and wakes the task that waits for this node to become a member. Storing it again has no
     /// effect. Fails if the data directory already has a roster with another cluster id or other initial nodes.
     pub(super) fn decide(&self, roster: Roster) -> Result<(), Error> {
         let mut state = self.state.lock();

@@ -21,29 +21,31 @@ use tokio::time::{sleep, timeout};
 use super::{Bootstrap, Error, Roster};
 use crate::Cluster;
 
-/// The delay between two rounds of probes.
+/// The delay before a node that is not in a cluster yet probes its seed addresses again.
 const ROUND: Duration = Duration::from_millis(150);
-/// The delay after a rejection. Most rejections need an operator, but a node that lost its directory is accepted as
-/// soon as its previous process counts as gone.
+/// The delay before this node tries again after the cluster has rejected it. Most rejections need an operator, but a
+/// node that lost its data directory is accepted as soon as its previous process counts as gone.
 const REFUSED_ROUND: Duration = Duration::from_secs(1);
-/// How often the members are refreshed while the controller has no leader.
+/// How often this node asks the other nodes for the members' addresses while it knows no controller leader.
 const REFRESH: Duration = Duration::from_secs(1);
 
 impl Bootstrap {
-    /// Waits until this node belongs to a cluster, and returns its roster.
+    /// Waits until this node belongs to a cluster, and returns the stored record of that membership.
     ///
     /// # Errors
     /// The storage engine fails, or this node's configuration contradicts the cluster that it is to be part of.
     pub async fn settle(self: &Arc<Self>) -> Result<Roster, Error> {
         loop {
-            // Subscribe before reading the roster, so that a decision in between is not missed.
+            // Subscribe before reading the stored membership, so that no wake-up is missed if another task stores it in
+            // between.
             let decided = self.decided.notified();
             if let Some(roster) = self.state.lock().roster.clone() {
                 self.membership.send_replace(Membership::Seeking("waiting for the controller".to_owned()));
                 return Ok(roster);
             }
             let round = match self.round().await {
-                // Another initial node announced the new cluster during this round, so the error is irrelevant.
+                // Another initial node made this node a member while it probed its seeds, so the failed attempt does
+                // not matter.
                 Err(_) if self.state.lock().roster.is_some() => continue,
                 round => round?,
             };
@@ -55,8 +57,8 @@ impl Bootstrap {
                     self.membership.send_replace(Membership::Refused(reason));
                     REFUSED_ROUND
                 }
-                // The roster is stored, and the next iteration returns it. The node reports itself as a member only
-                // later, once its metadata image is current.
+                // The membership is on disk, and the next iteration returns it. The node reports itself as a member
+                // only later, once its copy of the metadata is current.
                 Membership::Member => continue,
                 other => {
                     self.membership.send_replace(other);
@@ -168,7 +170,7 @@ impl Bootstrap {
             )));
         }
 
-        // The cluster starts at the highest storage level that all initial nodes support.
+        // The cluster starts at the highest `storage.version` that all initial nodes support.
         let members = sees.values().map(|seen| seen.me.clone()).chain([me]).collect();
         let known = sees.values().map(|seen| seen.storage).chain([self.directory().formats().storage]);
         self.found(members, known.min().unwrap_or_default()).map(|()| Membership::Member)
