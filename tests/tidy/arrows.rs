@@ -3,11 +3,12 @@
 
 use std::process::Command;
 
-use crate::tree::{Tree, has_code};
+use crate::imports;
+use crate::tree::{Source, Tree, has_code};
 
 /// The layers of the workspace, from the lowest to the highest. A crate depends only on crates in lower layers.
 const LAYERS: &[&[&str]] = &[
-    &["model", "wire", "node/decode", "tests"],
+    &["model", "wire", "node/decode"],
     &["storage"],
     &["raft"],
     &["node/base"],
@@ -21,7 +22,7 @@ const LAYERS: &[&[&str]] = &[
     &["node/cli"],
     &["node"],
     &["node/embedded"],
-    &["sim"],
+    &["sim", "tests"],
 ];
 
 /// The same for the modules of the crates that have several subjects.
@@ -48,6 +49,14 @@ const MODULE_LAYERS: &[(&str, &[&[&str]])] = &[
     ("node/archive", &[&["backup"], &["archive"]]),
     ("node/queues", &[&["queues"], &["keys", "shares", "subjects"]]),
     ("node/services", &[&["migrations", "monitor", "recovery"], &["handles"], &["protocols", "manifest"]]),
+];
+
+/// The modules that serve other protocols, although their crates are dependencies of this protocol.
+const NOT_FOR_PROTOCOL: &[(&str, &[&str])] = &[
+    ("kafka", &["node_queues::keys", "node_queues::subjects", "node_queues::Queues"]),
+    ("amqp", &["node_cluster::log", "node_queues::keys", "node_queues::shares", "node_queues::subjects"]),
+    ("redis", &["node_cluster::log", "node_queues::shares"]),
+    ("nats", &["node_cluster::log", "node_queues::keys", "node_queues::shares"]),
 ];
 
 /// A dependency, and the only places that may name it.
@@ -89,13 +98,28 @@ pub fn crates(tree: &Tree) -> Vec<String> {
 }
 
 pub fn modules(tree: &Tree) -> Vec<String> {
+    let imports = imports::among(&tree.product());
     let mut violations = Vec::new();
     for (package, layers) in MODULE_LAYERS {
         for (module, others) in forbidden(layers) {
+            let forbidden_files: Vec<&Source> = others.iter().flat_map(|other| tree.module(package, other)).collect();
             for source in tree.module(package, module) {
-                for other in others.iter().filter(|other| has_code(&source.text, &format!("crate::{other}"))) {
-                    violations.push(format!("{}: {module} must not import {other}", source.path));
+                let Some(imported) = imports.get(source.path.as_str()) else { continue };
+                for file in forbidden_files.iter().filter(|file| imported.contains(file.path.as_str())) {
+                    violations.push(format!("{}: {module} must not import {}", source.path, file.path));
                 }
+            }
+        }
+    }
+    violations
+}
+
+pub fn protocols(tree: &Tree) -> Vec<String> {
+    let mut violations = Vec::new();
+    for (protocol, modules) in NOT_FOR_PROTOCOL {
+        for source in tree.below(&format!("node/{protocol}/src/")) {
+            for module in modules.iter().filter(|module| has_code(&source.text, module)) {
+                violations.push(format!("{}: {protocol} must not import {module}", source.path));
             }
         }
     }

@@ -66,6 +66,7 @@ const EXCEPTIONS: &[Exception] = &[
             "model/src/controller/topology/queues.rs",
             "model/src/controller/topology/stream_arguments.rs",
             "model/src/controller/topology/streams.rs",
+            "model/src/controller/topology/strings.rs",
             "model/src/controller/topology/subjects.rs",
             "model/src/controller/topology/vhosts.rs",
         ],

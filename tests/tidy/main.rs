@@ -31,6 +31,7 @@ const RULES: &[Rule] = &[
     ("crates depend only on lower layers", arrows::crates),
     ("our crates compile fast in the profile dev", arrows::profiled),
     ("modules import only from lower layers", arrows::modules),
+    ("a protocol imports only the modules that serve it", arrows::protocols),
     ("protocols reach data only with a permit", permits::required),
     ("no files import each other in a circle", circles::files),
     ("background tasks are watched", spawns::watched),

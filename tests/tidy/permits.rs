@@ -25,7 +25,9 @@ const SHORTCUTS: &[(&str, &str)] = &[
 ];
 
 pub fn required(tree: &Tree) -> Vec<String> {
-    let hidden = hidden_members(&tree.below("node/"));
+    let mut server = tree.below("node/");
+    server.retain(|source| !source.path.starts_with("node/embedded/"));
+    let hidden = hidden_members(&server);
     assert!(hidden.contains("router") && hidden.contains("append_here"), "the marks are not found: {hidden:?}");
 
     let mut violations = Vec::new();

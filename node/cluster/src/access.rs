@@ -1,7 +1,7 @@
 //! Authenticates and authorizes the clients of every protocol, and enforces their quotas.
 //!
 //! Users, rules, the certificate authority and the switches that enable them are part of the metadata image
-//! (`model::controller::security`). This module only reads them; `crate::security` changes them. Invariant: every
+//! (`model::controller::security`). This module only reads them; the module `security` changes them. Invariant: every
 //! decision follows the current image, so a change takes effect on a node as soon as the node has applied it.
 //!
 //! # Authentication
@@ -24,8 +24,8 @@
 //! Quotas are one table in the image (`model::controller::quotas`, ADR 035). Each node has a *meter* for each rate in
 //! use, which outlives connections so that reconnecting does not reset it (`quota`). A connection waits on its
 //! `Throttle` before it reserves memory or takes a message, and is charged for the bytes afterward. Connections that
-//! share a meter take turns. `crate::connections` enforces `max-connections` and `max-channels`, and the controller's
-//! state machine enforces `max-queues`.
+//! share a meter take turns. The module `connections` enforces `max-connections` and `max-channels`, and the
+//! controller's state machine enforces `max-queues`.
 //!
 //! An AMQP consumer's rate lowers its credit, so messages wait in their queue (`node_delivery::queue::quota`). While a
 //! quota keeps a connection from being read, its acknowledgements wait in the socket. The node therefore renews the

@@ -296,6 +296,7 @@ impl ClusterSecurity {
 
     /// Checks that no node accepts unauthenticated peers from other machines. Such a peer would receive all
     /// credentials.
+    #[doc(hidden)]
     pub async fn check_peer_ports(&self) -> Result<(), controller::Error> {
         let mut reports = self.base.call_each(requests::Security {}).await;
         // Assume that a node which does not respond has a cluster secret if this node has one. Otherwise the two could

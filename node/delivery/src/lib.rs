@@ -291,6 +291,7 @@ impl Delivery {
     }
 
     /// Runs the supervisor, which owns all delivery tasks, until the node stops. A second call returns immediately.
+    #[doc(hidden)]
     pub async fn supervise(self, topology: Arc<dyn Topology>) {
         let work = self.0.work.lock().take();
         let Some(mut work) = work else { return };
@@ -338,6 +339,7 @@ impl Delivery {
 
     /// Subscribes to the JetStream advisories (consumer events) of the logs that this node leads. There is only one
     /// listener, so each call replaces the previous subscription.
+    #[doc(hidden)]
     pub fn listen_for_advisories(&self) -> mpsc::Receiver<Advisory> {
         self.0.advisories.listen_for_advisories()
     }

@@ -348,7 +348,7 @@ impl Groups {
     }
 
     async fn place(&self, log: GroupId, offset: i64) -> Option<OffsetLookup> {
-        let local = self.0.log.current_leader(log).ok().filter(|local| self.router.leads_on(local))?;
+        let local = self.0.log.partition_led_here(log).ok().filter(|local| self.router.leads_on(local))?;
         let bounds = bounds(&local).ok()?;
         let from = offset.max(bounds.log_start);
         let timestamp_ms = match from < bounds.high_watermark {

@@ -167,7 +167,6 @@ impl Groups {
         }
     }
 
-    #[doc(hidden)]
     pub fn shard(&self, group: &str) -> Option<GroupId> {
         let image = self.image.borrow();
         let (topic, index) = image.shard_of(group)?;

@@ -20,6 +20,7 @@ use node_cluster::ClientScope;
 use node_cluster::bootstrap::Bootstrap;
 use node_delivery::digest;
 use node_services::handles::NodeHandles;
+use node_services::monitor::migrations_here;
 
 /// The services of one node.
 pub struct NodeServices {
@@ -56,10 +57,10 @@ impl Services for NodeServices {
     fn serve_request(
         &self,
         _from: NodeId,
-        peer_request: PeerRequest,
+        request: PeerRequest,
     ) -> BoxFuture<'static, Result<PeerResponse, RemoteError>> {
         let handles = self.handles.clone();
-        async move { answer(&handles, peer_request).await }.boxed()
+        async move { serve(&handles, request).await }.boxed()
     }
 
     fn queue(
@@ -126,43 +127,42 @@ fn active_consumers(handles: &NodeHandles, of: Option<GroupId>) -> Vec<ActiveCon
     active
 }
 
-async fn answer(handles: &NodeHandles, peer_request: PeerRequest) -> Result<PeerResponse, RemoteError> {
+async fn serve(handles: &NodeHandles, request: PeerRequest) -> Result<PeerResponse, RemoteError> {
     let NodeHandles { cluster, groups, queues, .. } = handles;
+    let connections = cluster.connections();
     let reports = queues.delivery().reports();
-    Ok(match peer_request {
+    Ok(match request {
         PeerRequest::HandOver { group, to } => {
-            cluster.leaders().hand_over_here(group, to).await?;
-            PeerResponse::HandedOver
+            cluster.leaders().hand_over_here(group, to).await.map(|()| PeerResponse::HandedOver)?
         }
         PeerRequest::Quorum(group) => PeerResponse::Quorum(cluster.leaders().quorum_here(group)?),
         PeerRequest::Sizes => PeerResponse::Sizes(cluster.sizes_here()),
         PeerRequest::TenantSizes => PeerResponse::Sizes(cluster.tenant_sizes_here()),
         PeerRequest::Image(version) => {
-            cluster.metadata().await_image_here(version).await?;
-            PeerResponse::Image
+            cluster.metadata().await_image_here(version).await.map(|()| PeerResponse::Image)?
         }
         PeerRequest::State => PeerResponse::State(cluster.health().state_here()),
         PeerRequest::NearLimits => PeerResponse::NearLimits(Report(handles.monitor.near_limits_here())),
         PeerRequest::Duplicates => PeerResponse::Duplicates(Report(handles.peers.directory().duplicates())),
-        PeerRequest::Migrations => PeerResponse::Migrations(Report(node_services::monitor::migrations_here(cluster))),
+        PeerRequest::Migrations => PeerResponse::Migrations(Report(migrations_here(cluster))),
         PeerRequest::Digests => PeerResponse::Digests(Report(cluster.digests().digests_here().await)),
         PeerRequest::LastIndex(group) => PeerResponse::LastIndex(cluster.digests().last_index_here(group).await?),
         PeerRequest::DiskContents => {
             PeerResponse::DiskContents(Report(handles.log_reader.disk_usage().map_err(RemoteError::failed)?.into()))
         }
-        PeerRequest::Connections => PeerResponse::Connections(cluster.connections().connections_here()),
-        PeerRequest::Publishers => PeerResponse::Publishers(cluster.connections().blocked_here()),
+        PeerRequest::Connections => PeerResponse::Connections(connections.connections_here()),
+        PeerRequest::Publishers => PeerResponse::Publishers(connections.blocked_here()),
         PeerRequest::Security => PeerResponse::Security(Report(handles.access.report_here())),
         PeerRequest::CloseConnection { name, why } => {
-            PeerResponse::Closed(cluster.connections().close_connection_here(ClientScope::Amqp, &name, &why))
+            PeerResponse::Closed(connections.close_connection_here(ClientScope::Amqp, &name, &why))
         }
-        PeerRequest::Clients => PeerResponse::Clients(Report(cluster.connections().clients_here())),
+        PeerRequest::Clients => PeerResponse::Clients(Report(connections.clients_here())),
         PeerRequest::CloseClient { name, why } => {
-            PeerResponse::Closed(cluster.connections().close_connection_here(ClientScope::All, &name, &why))
+            PeerResponse::Closed(connections.close_connection_here(ClientScope::All, &name, &why))
         }
 
         PeerRequest::Backup(id, step) => handles.backups.serve_peer(id, step.0).await?,
-        PeerRequest::Recovery(peer_request) => handles.recovery.serve_peer(peer_request.0).await?,
+        PeerRequest::Recovery(request) => handles.recovery.serve_peer(request.0).await?,
 
         PeerRequest::Places(offsets) => PeerResponse::Places(groups.places(&offsets).await),
         PeerRequest::ConsumerGroups => PeerResponse::ConsumerGroups(groups.groups_coordinated_here().await.groups),
@@ -178,8 +178,8 @@ async fn answer(handles: &NodeHandles, peer_request: PeerRequest) -> Result<Peer
         PeerRequest::ShareGroup(group, change) => PeerResponse::ShareGroup(Report(
             groups.share_group_here(group, change.0).await.map_err(RemoteError::failed)?,
         )),
-        PeerRequest::Transactions(peer_request) => PeerResponse::Transactions(Report(
-            groups.answer_transactions(peer_request.0).await.map_err(RemoteError::failed)?,
+        PeerRequest::Transactions(request) => PeerResponse::Transactions(Report(
+            groups.answer_transactions(request.0).await.map_err(RemoteError::failed)?,
         )),
 
         PeerRequest::Queues(only) => PeerResponse::Queues(reports.stats_here(only)),
@@ -198,15 +198,13 @@ async fn answer(handles: &NodeHandles, peer_request: PeerRequest) -> Result<Peer
             PeerResponse::CursorMessages(Report(reports.messages_here(log, &name, from, count).await?))
         }
 
-        PeerRequest::Archiver(peer_request) => {
-            PeerResponse::Archiver(Report(handles.archiver.serve_peer(peer_request.0).await?))
-        }
+        PeerRequest::Archiver(request) => PeerResponse::Archiver(Report(handles.archiver.serve_peer(request.0).await?)),
 
-        PeerRequest::Tools(request) => PeerResponse::Tools(answer_tools(handles, request).await?),
+        PeerRequest::Tools(request) => PeerResponse::Tools(serve_tools(handles, request).await?),
     })
 }
 
-async fn answer_tools(handles: &NodeHandles, request: Request) -> Result<Response, RemoteError> {
+async fn serve_tools(handles: &NodeHandles, request: Request) -> Result<Response, RemoteError> {
     let NodeHandles { log, groups, queues, monitor, .. } = handles;
     Ok(match request {
         Request::Logs(logs, position) => Response::Logs(log.states_here(logs, position).await),

@@ -27,6 +27,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 const BACK_OFF_MAX: u32 = 8;
 
 impl Archiver {
+    #[doc(hidden)]
     pub async fn keep_archive(self, stop: Stop) {
         loop {
             if self.state().settings.is_none() {

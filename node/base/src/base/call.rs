@@ -50,11 +50,13 @@ pub struct Gathered<T> {
 
 impl Base {
     /// Sends `request` to `node`, and waits for the response until the request's time limit.
+    #[doc(hidden)]
     pub async fn call_node<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, PeerCallError> {
         self.peers.request(node, request).await
     }
 
     /// Sends `request` to the node that leads `group`, and stops waiting if another node takes over.
+    #[doc(hidden)]
     pub async fn call_leader<R: Request>(&self, group: GroupId, request: R) -> Result<R::Response, PeerCallError> {
         let leader = self.leader(group).node.ok_or(PeerCallError::NoLeader)?;
         let response = unless_replaced(&self.router, group, leader, Box::pin(self.call_node(leader, request))).await;
@@ -62,11 +64,13 @@ impl Base {
     }
 
     /// Sends `request` to every live node, including this one. Nodes that give no response are left out.
+    #[doc(hidden)]
     pub async fn call_all<R: Request + Clone>(&self, request: R) -> Vec<R::Response> {
         self.call_each(request).await.into_values().collect()
     }
 
     /// Like [`Self::call_all`], and says which node gave which response.
+    #[doc(hidden)]
     pub async fn call_each<R: Request + Clone>(&self, request: R) -> BTreeMap<NodeId, R::Response> {
         let nodes: Vec<NodeId> = self.image().nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
         let results = join_all(nodes.iter().map(|node| self.call_while_alive(*node, request.clone()))).await;

@@ -123,6 +123,7 @@ impl Base {
     }
 
     /// Keeps [`Self::disk_quotas`] up to date. Never returns.
+    #[doc(hidden)]
     pub async fn measure_disk_quotas(&self) {
         let mut known = LogSizes::new();
         loop {

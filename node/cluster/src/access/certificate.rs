@@ -291,7 +291,7 @@ fn epoch_ms(time: DateTime) -> i64 {
     time.duration_since(jiff::civil::date(1970, 1, 1).into()).as_secs() * 1_000
 }
 
-#[cfg(all(test, feature = "tls"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -113,7 +113,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "tls")]
     fn a_signature_holds_for_one_nonce_in_either_encoding() {
         let signature = "Zim1cDEmk_fvLN6Vtg2orbmgoxyufKqbFRGFwko-gPj9qctfGYlxWUetpEQ3RxPjbKwQwg26PV9JfYYGQZksAg";
         assert!(has_signed(KEY, "nonce", signature));

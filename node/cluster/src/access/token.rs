@@ -183,6 +183,7 @@ fn binding_of(issuer: &Issuer, subject: &str) -> TokenBinding {
 }
 
 /// Keeps the issuers' keys current, and ends expired logins.
+#[doc(hidden)]
 pub async fn keep_tokens(access: Access, disk: Arc<dyn storage::Engine>) {
     join(access.0.verifier.keep_keys(&disk), wake_on_expiry(&access)).await;
 }

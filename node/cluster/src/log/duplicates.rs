@@ -64,6 +64,7 @@ impl Log {
     ///
     /// # Errors
     /// The producer has been fenced, this node does not lead the partition, or the log cannot be read.
+    #[doc(hidden)]
     pub async fn is_in_open_transaction(
         &self,
         partition: PartitionRef,

@@ -210,7 +210,7 @@ pub(super) async fn scan_records(
     count_max: usize,
     is_wanted: fn(&RecordFilter, &Record) -> bool,
 ) -> Result<Scanned<(LabelledRecord, Record)>, RemoteError> {
-    let local = log.current_leader(scan.log)?;
+    let local = log.partition_led_here(scan.log)?;
     let from = log.offset_for(&local, scan.from, Isolation::Uncommitted).await.map_err(RemoteError::failed)?;
     let bounds = bounds(&local).map_err(RemoteError::failed)?;
     let end = bounds.high_watermark;

@@ -80,14 +80,15 @@ impl Log {
             return self.router.controller().map(|raft| self.raft_state(&raft));
         }
 
-        let local = self.current_leader(log).ok()?;
+        let local = self.partition_led_here(log).ok()?;
         let offset = self.offset_at_position(&local, position).await.ok()?;
         let bounds = bounds(&local).ok()?;
         Some(LogState { start: bounds.log_start, end: bounds.high_watermark, offset, ..self.raft_state(local.raft()) })
     }
 
     /// The local replica, if it leads and has applied all committed entries.
-    pub fn current_leader(&self, log: GroupId) -> Result<Arc<LocalPartition>, RemoteError> {
+    #[doc(hidden)]
+    pub fn partition_led_here(&self, log: GroupId) -> Result<Arc<LocalPartition>, RemoteError> {
         self.router.local(log).filter(|local| local.raft().knows_end()).ok_or(RemoteError::NotLeader)
     }
 

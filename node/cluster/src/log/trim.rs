@@ -18,7 +18,7 @@ impl Log {
     /// Returns by how many offsets the log start has moved.
     #[doc(hidden)]
     pub async fn trim_here(&self, log: GroupId, before: i64) -> Result<u64, RemoteError> {
-        let local = self.current_leader(log)?;
+        let local = self.partition_led_here(log)?;
         let known = local.raft().partition(|machine| (machine.log_start(), machine.needed_from()));
         let Some((start, Some(needed_from))) = known else { return Err(RemoteError::NotLeader) };
         if needed_from < before {

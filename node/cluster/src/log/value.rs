@@ -42,7 +42,7 @@ impl Log {
         from: usize,
         count: usize,
     ) -> Result<Option<Vec<u8>>, RemoteError> {
-        let local = self.current_leader(log)?;
+        let local = self.partition_led_here(log)?;
         let bounds = bounds(&local).map_err(RemoteError::failed)?;
         if !(bounds.log_start..bounds.high_watermark).contains(&offset) {
             return Ok(None);

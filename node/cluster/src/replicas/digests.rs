@@ -114,6 +114,7 @@ impl Digests {
     }
 
     /// Compares the replicas of the nodes that respond, and returns how many pairs could be compared.
+    #[doc(hidden)]
     pub async fn compare_once(&self) -> usize {
         let mut groups = BTreeMap::<GroupId, Vec<ReplicaDigests>>::new();
         for answer in self.base.call_all(requests::Digests {}).await {

@@ -130,6 +130,7 @@ impl Topics {
     }
 
     /// Creates the queued topics in batches until `stop` is signaled.
+    #[doc(hidden)]
     pub async fn create_pending(self, stop: Stop) {
         let working = async {
             loop {

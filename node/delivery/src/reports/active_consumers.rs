@@ -104,6 +104,7 @@ impl DeliveryReports {
 
     /// Returns whether the log has any consumer that `other_consumers` counts. The result decides whether the log may
     /// be deleted, so an unreachable leader causes an error rather than `false`.
+    #[doc(hidden)]
     pub async fn has_other_consumers(&self, stream: StreamHandle) -> Result<bool, StreamError> {
         if !self.other_consumers(Some(stream.group())).await.is_empty() {
             return Ok(true);

@@ -183,6 +183,7 @@ impl DeliveryReports {
 
     /// Returns, for each log, its topic and the number of records that this node has delivered by stream reads, readers
     /// and named cursors. Resets the counters.
+    #[doc(hidden)]
     pub fn take_records_read(&self) -> Vec<(TopicId, u64)> {
         let served = self.registry.list(None);
         let all = served.iter().map(|it| (it.log.queue.topic, it.log.records_read.swap(0, Ordering::Relaxed)));

@@ -31,6 +31,7 @@ impl DeliveryReports {
 
     /// Returns the statistics of all queues as their leaders report them. Unlike `all_queue_stats`, this does not add
     /// the consumers of streams.
+    #[doc(hidden)]
     pub async fn stats_of_leaders(&self) -> BTreeMap<GroupId, QueueStats> {
         self.context.call_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
     }

@@ -69,7 +69,7 @@ impl DeliveryReports {
 
     #[doc(hidden)]
     pub async fn cursor_here(&self, queue: GroupId, from: i64, count: usize) -> Result<QueueCursorView, RemoteError> {
-        let local = self.context.node_logs().current_leader(queue)?;
+        let local = self.context.node_logs().partition_led_here(queue)?;
         let components = self.registry.get(queue).ok_or(RemoteError::NotLeader)?;
         let mut cursor =
             components.log.queue_loop.view(from, count.min(PEEK_MAX)).await.ok_or(RemoteError::NotLeader)?;

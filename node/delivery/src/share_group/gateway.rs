@@ -98,6 +98,7 @@ impl ShareGroupGateway {
 
     /// Records, for operators' reports, that a share group cannot fetch because another protocol's cursor has its name.
     /// Does nothing unless this node serves the log.
+    #[doc(hidden)]
     pub fn note_name_taken(&self, cursor: &NamedCursor) {
         if let Some(components) = self.registry.get(cursor.stream.group()) {
             components.share_groups.note_name_taken(&cursor.name);

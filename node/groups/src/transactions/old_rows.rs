@@ -41,6 +41,7 @@ impl OpenRow {
 
 impl Groups {
     /// Called every few seconds. Starts a task only if a row has stayed open.
+    #[doc(hidden)]
     pub fn check_open_rows(&self) {
         let mut last = self.0.old_rows.0.lock();
         if last.as_ref().is_some_and(|last| last.at.elapsed() < CHECK_INTERVAL) {

@@ -69,6 +69,7 @@ impl Topology for Queues {
 
 impl Queues {
     /// Runs the delivery supervisor, which serves this node's replicas of queues and streams, until the node stops.
+    #[doc(hidden)]
     pub async fn run_delivery(self) {
         self.0.delivery.clone().supervise(Arc::new(self)).await;
     }

@@ -109,7 +109,7 @@ impl QueueHistory {
     /// Fails unless this node leads the queue.
     #[doc(hidden)]
     pub fn bytes_here(&self, queue: GroupId) -> Result<u64, RemoteError> {
-        Ok(self.log.current_leader(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
+        Ok(self.log.partition_led_here(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
     }
 
     /// Deletes a queue's history. Without `force`, the trim fails if other clients, such as Kafka consumer groups, may
@@ -155,6 +155,7 @@ impl QueueHistory {
 
     /// Deletes history whenever this node's free disk space is below 1.5 times `storage.disk_free_bytes_min`. Never
     /// returns.
+    #[doc(hidden)]
     pub async fn reclaim_when_disk_is_low(self) {
         let floor = self.cluster.config.storage.disk_free_bytes_min;
         let wanted_free = floor.saturating_add(floor / 2);

@@ -43,6 +43,7 @@ impl From<Forbidden> for StreamFailure {
 }
 
 /// Rejects new rules that need an index by subject, if the stream already holds messages without one.
+#[doc(hidden)]
 pub async fn check_indexing(
     delivery: &Delivery,
     known: &BoundStream,

@@ -78,7 +78,7 @@ fn every_algorithm_verifies_and_no_changed_token_does() {
     let signed: Value = serde_json::from_str(SIGNED).unwrap();
     for token in signed["tokens"].as_array().unwrap() {
         let token = token.as_str().unwrap().as_bytes();
-        assert_eq!(verifies(token), cfg!(feature = "tls"));
+        assert!(verifies(token));
         for _ in 0..300 {
             let mut changed = token.to_vec();
             let at = rng.random_range(0..token.len());

@@ -34,6 +34,7 @@ impl StreamGateway {
 
     /// Returns a stream's remaining TTL in milliseconds, for reports. Returns `None` if the stream has no TTL, or if
     /// the request fails or exceeds `REPORT_TIMEOUT`.
+    #[doc(hidden)]
     pub async fn ttl_of(&self, queue: &Queue) -> Option<i64> {
         let stream = Permit::node(StreamHandle::from_queue(Arc::new(queue.clone())));
         timeout(REPORT_TIMEOUT, self.stream_lifetime(&stream)).await.ok()?.ok()?.left_ms

@@ -77,7 +77,7 @@ impl StreamLogs {
     /// [`Self::strings_state`] sends. Fails unless this node leads the log.
     #[doc(hidden)]
     pub fn strings_state_here(&self, log: GroupId) -> Result<StringsState, RemoteError> {
-        let state = self.log.current_leader(log)?.raft().partition(|machine| {
+        let state = self.log.partition_led_here(log)?.raft().partition(|machine| {
             let stream = machine.stream();
             let usage = stream.usage(machine.extent());
             StringsState {

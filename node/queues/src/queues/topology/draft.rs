@@ -64,7 +64,6 @@ impl Draft {
     }
 
     /// Applies an arbitrary controller command to the draft, and returns the outcome that the controller would produce.
-    #[doc(hidden)]
     pub fn try_command(&mut self, command: Command) -> Outcome {
         command.on(self.terms.clone()).try_on(&mut self.image)
     }

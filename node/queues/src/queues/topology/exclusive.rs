@@ -23,6 +23,7 @@ const DELETIONS_MAX: usize = 64;
 
 impl QueueTopology {
     /// Periodically deletes the exclusive queues whose connections no longer exist. Runs until the node stops.
+    #[doc(hidden)]
     pub async fn delete_orphans(self) {
         let mut checked_version = None;
         loop {
