@@ -113,7 +113,7 @@ pub enum Command {
         /// The number of initial nodes. They count toward the default replication factor even before they register.
         founders: u32,
     },
-    /// A node registers its addresses, on every start.
+    /// Registers a node and its addresses. Every node sends this command each time it starts.
     RegisterNode(Registration),
     /// Updates the addresses of a node that is already registered.
     UpdateNode(Registration),
@@ -126,13 +126,14 @@ pub enum Command {
     IncrementalAlterConfigs(IncrementalAlterConfigs),
     /// Allocates a block of producer ids to one node (KIP-730).
     AllocateProducerIds(AllocateProducerIds),
-    /// A command that places replicas, together with the [`Terms`] of the controller's leader. A command that is not
-    /// wrapped in this variant uses the default terms, in which all nodes are alive.
+    /// A command that places replicas, together with the [`Terms`] of the controller's leader, which list the dead
+    /// nodes. A command that is not wrapped in this variant uses the default terms, in which all nodes are alive.
     Place {
         terms: Terms,
         what: Placing,
     },
-    /// The leader of a partition reports its voters.
+    /// The leader of a partition reports the voters of its Raft group, so that the controller can finish a
+    /// reassignment.
     ReportReplicas(ReportReplicas),
     /// Starts, pauses, resumes or ends a long-running operation, or records its progress.
     Operate(Operate),
@@ -143,7 +144,8 @@ pub enum Command {
     /// An UpdateFeatures that may raise `storage.version`. It is a separate variant because releases of storage level 1
     /// do not know that feature. It is proposed only when all nodes support the new level.
     Upgrade(UpdateFeatures),
-    /// Sets the first storage level of a new cluster. The initial nodes propose it instead of an `Upgrade`.
+    /// Sets the first storage level (`storage.version`) of a new cluster. The cluster's initial nodes propose this
+    /// command instead of an `Upgrade`.
     Begin(Named<FirstLevel>),
     /// Changes users, ACLs, grants, the certificate authority, or the requirements for TLS and authentication.
     Secure(Named<Vec<SecurityChange>>),
@@ -158,14 +160,14 @@ pub enum Command {
 pub struct Reply {
     /// The version of the image after the command. A caller waits for this version to see the effect.
     pub version: u64,
-    /// One result per item of the command, in its order.
+    /// One result for each item of the command, such as a topic, in the order of the items.
     pub outcome: Outcome,
 }
 
-/// The results of a command.
+/// The results of a controller command. The variant depends on the type of the command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The result of Found: the cluster's id.
+    /// The result of `Command::Found`, which bootstraps the cluster: the cluster's id.
     Cluster(String),
     /// The result of RegisterNode, UpdateNode, ReplaceStore and RemoveNode: the node's epoch.
     Node(Result<u64, Error>),
@@ -177,9 +179,9 @@ pub enum Outcome {
     Each(Vec<Result<(), Error>>),
     /// The result of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
-    /// The result of Operate: the operation's id, or 0 if the command concerns no operation.
+    /// The result of `Command::Operate`: the id of the long-running operation, or 0 if the command concerns none.
     Operation(Result<u64, Error>),
-    /// The result of a topology command.
+    /// The result of a command that changes a virtual host, an exchange, a queue, a binding or a policy.
     Topology(Result<(), TopologyError>),
 }
 
@@ -270,12 +272,12 @@ impl ControllerMachine {
         self.image.clone()
     }
 
-    /// The whole state, for a Raft snapshot.
+    /// The controller's whole state, for a Raft snapshot.
     pub fn snapshot(&self) -> Snapshot {
         self.image.snapshot()
     }
 
-    /// Restores the machine from `snapshot`.
+    /// Restores the controller's state machine from a Raft snapshot.
     pub fn restore(snapshot: Snapshot) -> Self {
         let image = Image::restore(snapshot);
         image.check_indexes();
@@ -294,7 +296,7 @@ impl Command {
         }
     }
 
-    /// Attaches the proposing leader's `terms` to a command that places replicas.
+    /// Attaches the controller leader's `terms`, which list the dead nodes, to a command that places replicas.
     #[must_use]
     pub fn on(self, terms: Terms) -> Self {
         match self {

@@ -1,5 +1,5 @@
 //! Annotations: the configs of groups, the declared arguments of queues, exchanges and policies, and the metadata of
-//! virtual hosts. They are stored from storage level 3 on.
+//! virtual hosts. They are stored from storage level 3 (`storage.version`) on.
 //!
 //! The types of storage level 1 are encoded by position, so they cannot gain a stored field. They skip these fields in
 //! their encoding, and a snapshot stores the values separately, in [`Annotations`].
@@ -16,7 +16,8 @@ use super::topology::{Declared, VhostMetadata};
 use super::{ConfigResource, Image};
 use crate::controller::topology::vhosts;
 
-/// The state that version 2 of the snapshot format appends to the fields of version 1.
+/// The group configs, declared arguments and virtual host metadata that version 2 of the snapshot format appends to the
+/// fields of version 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotations {
     /// Configs of groups and of subscriptions to client metrics.

@@ -55,7 +55,7 @@ pub struct IncrementalAlterConfigs {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementalChange {
     pub resource: ConfigResource,
-    /// The operations are applied in this order.
+    /// The set, delete, append and subtract operations, which are applied in this order.
     pub ops: Vec<ConfigOp>,
 }
 
@@ -63,7 +63,7 @@ pub struct IncrementalChange {
 pub struct ConfigOp {
     pub key: String,
     pub kind: OpKind,
-    /// Ignored by `Delete`.
+    /// The value to set, append or subtract. A `Delete` operation ignores it.
     pub value: Option<String>,
 }
 
@@ -82,7 +82,7 @@ pub struct ConfigChange {
     pub after: Option<String>,
 }
 
-/// Kafka's AlterConfigOp.OpType; the numbers are those of the wire.
+/// Kafka's AlterConfigOp.OpType, numbered as in Kafka's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(i8)]
 pub enum OpKind {
@@ -132,7 +132,7 @@ impl ConfigResource {
         }
     }
 
-    /// Whether the resource takes broker keys.
+    /// Whether the resource has broker configs, which is true for a node and for the cluster's defaults.
     pub fn is_broker(&self) -> bool {
         matches!(self, ConfigResource::Cluster | ConfigResource::Node(_))
     }

@@ -20,31 +20,31 @@ use crate::ids::NodeId;
 use crate::level::Level;
 use crate::retention::Rules;
 
-/// Kafka's ConfigSource; the numbers are those of the wire.
+/// Where a config's value comes from: Kafka's ConfigSource, numbered as in Kafka's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum Source {
-    /// Set on the topic.
+    /// The value is set on the topic.
     Topic = 1,
-    /// Set on the node by a command.
+    /// The value is a dynamic config of one node.
     Node = 2,
-    /// Set for all nodes by a command.
+    /// The value is a dynamic default for all nodes.
     Cluster = 3,
-    /// In the node's own config file.
+    /// The value comes from the node's own config file.
     Static = 4,
     Default = 5,
-    /// Set on the subscription to client metrics.
+    /// The value is set on the subscription to client metrics.
     ClientMetrics = 7,
-    /// Set on the group.
+    /// The value is set on the group.
     Group = 8,
 }
 
-/// The value of a key at one source, as in Kafka's config synonyms.
+/// The value that one source, such as the topic or the node, gives a config. Kafka calls this a config synonym.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym<'a> {
-    /// The name of the config at this source.
+    /// The name of the config at this source. A topic config can have another name as a broker config.
     pub name: &'a str,
-    /// The value, or `None` if it is sensitive.
+    /// The config's value at this source, or `None` if the config is sensitive.
     pub value: Option<String>,
     pub source: Source,
 }
@@ -53,7 +53,7 @@ pub struct Synonym<'a> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Described<'a> {
     pub name: &'a str,
-    /// Type and documentation.
+    /// The config's definition, with its type and documentation.
     pub key: &'static Key,
     /// The effective value, or `None` if it is null or sensitive.
     pub value: Option<String>,
@@ -95,7 +95,8 @@ impl<'a> EffectiveConfigs<'a> {
         self.settable(keys).map(|key| self.describe_own(key, own(key), source, node, &Configs::new())).collect()
     }
 
-    /// Omits the keys that cannot be set at the current storage level, because tools write described configs back.
+    /// Omits the configs that cannot be set at the current storage level (`storage.version`). Tools write described
+    /// configs back, and such a write would be rejected.
     fn settable(self, keys: &'static [Key]) -> impl Iterator<Item = &'static Key> {
         let has_level5 = self.image.settings.has(Level::V5);
         let has_level6 = self.image.settings.has(Level::V6);
@@ -150,7 +151,7 @@ impl<'a> EffectiveConfigs<'a> {
         HOURS_KEYS.iter().map(describe).collect()
     }
 
-    /// `connections.max.reauth.ms` of a node whose logins last for `lifetime_ms`.
+    /// Describes the config `connections.max.reauth.ms` for a node on which a client's login lasts for `lifetime_ms`.
     pub fn describe_reauth(lifetime_ms: u128) -> Described<'static> {
         let source = if lifetime_ms == 0 { Source::Default } else { Source::Static };
         let synonym = Synonym { name: REAUTH_KEY.name, value: Some(lifetime_ms.to_string()), source };
@@ -170,8 +171,9 @@ impl<'a> EffectiveConfigs<'a> {
         described(name, key, synonyms)
     }
 
-    /// The built-in default of a broker config. Some defaults depend on the storage level at which the cluster was
-    /// bootstrapped, because an upgrade must not change what a cluster deletes or what its clients receive.
+    /// The built-in default of a broker config. Some defaults depend on the storage level (`storage.version`) at which
+    /// the cluster was bootstrapped, because an upgrade must not change what a cluster deletes or what its clients
+    /// receive.
     pub fn broker_default(self, key: &Key) -> Option<&'static str> {
         let first_level = self.image.settings.sections.founded_at;
         match key.name {
@@ -230,7 +232,7 @@ impl<'a> EffectiveConfigs<'a> {
         self.is_governed(topic) || self.topic_value(topic, "message.timestamp.type", node) == "LogAppendTime"
     }
 
-    /// Whether `cleanup.policy` of a topic names `policy`.
+    /// Whether the topic's `cleanup.policy` includes `policy`, such as `compact`.
     pub fn cleans_up_by(self, policy: &str, topic: &Topic, node: Option<NodeId>) -> bool {
         self.topic_value(topic, "cleanup.policy", node).split(',').any(|word| word.trim() == policy)
     }

@@ -23,7 +23,7 @@ use crate::named::is_default;
 pub struct Feature {
     /// The name that Kafka's tools use.
     pub name: &'static str,
-    /// The lowest level that this version of Flotilla can work at; 0 is off.
+    /// The feature's lowest level that this release of Flotilla supports. Level 0 means that the feature is off.
     pub min: i16,
     pub max: i16,
     /// The default level, which applies until the feature is set.
@@ -34,14 +34,16 @@ pub struct Feature {
 pub const GROUP_VERSION: Feature = Feature { name: "group.version", min: 0, max: 1, founded: 1 };
 /// The Kafka version reported to clients and tools: 25 is 4.0. No behaviour depends on it.
 pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min: 25, max: 25, founded: 25 };
-/// The storage level, which versions the data directories, commands, rows and snapshots. It is raised when all nodes
-/// support the new level. It is never lowered, because an older release cannot read the newer formats.
+/// The storage level (`storage.version`), which versions the data directories, commands, rows and snapshots. It is
+/// raised when all nodes support the new level. It is never lowered, because an older release cannot read the newer
+/// formats.
 pub const STORAGE_VERSION: Feature =
     Feature { name: "storage.version", min: 1, max: Level::NEWEST.number(), founded: 1 };
 /// The transaction protocol. From level 2 on, a producer gets a new epoch at the end of each transaction (KIP-890). The
-/// feature is 0 below storage level 5. Flotilla serves both protocols at every level of the feature.
+/// feature is 0 below storage level 5 (`storage.version`). Flotilla serves both protocols at every level of the
+/// feature.
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min: 0, max: 2, founded: 2 };
-/// Share groups (KIP-932); from 2 on with dead letters (KIP-1191). It is 0 below storage level 5.
+/// Share groups (KIP-932); from 2 on with dead letters (KIP-1191). It is 0 below storage level 5 (`storage.version`).
 pub const SHARE_VERSION: Feature = Feature { name: "share.version", min: 0, max: 2, founded: 2 };
 /// The features that are reported to clients. Applying a command never reads this list, because it differs between
 /// releases.
@@ -51,7 +53,7 @@ pub const FEATURES: [Feature; 5] =
 /// The levels that were set, by feature name.
 pub type Levels = BTreeMap<String, i16>;
 
-/// Applies all updates or none.
+/// Kafka's UpdateFeatures, which changes feature levels. Either all of its updates take effect, or none does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateFeatures {
     pub updates: Vec<FeatureUpdate>,
@@ -61,13 +63,13 @@ pub struct UpdateFeatures {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureUpdate {
     pub name: String,
-    /// The new level.
+    /// The level to set the feature to.
     pub level: i16,
     /// Whether the update may be a downgrade.
     pub may_lower: bool,
 }
 
-/// The initial settings of a new cluster that starts at storage level 4 or higher.
+/// The initial settings of a new cluster that starts at storage level 4 or higher (`storage.version`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstLevel {
     pub level: i16,
@@ -98,24 +100,24 @@ impl Settings {
         self.features.get(feature.name).copied().unwrap_or(feature.founded)
     }
 
-    /// Whether the cluster's storage level is at least `level`.
+    /// Whether the cluster's storage level (`storage.version`) is at least `level`.
     pub fn has(&self, level: Level) -> bool {
         self.feature(STORAGE_VERSION) >= level.number()
     }
 }
 
 impl Image {
-    /// The level of a feature.
+    /// The cluster's current level of `feature`.
     pub fn feature(&self, feature: Feature) -> i16 {
         self.settings.feature(feature)
     }
 
-    /// The level of [`TRANSACTION_VERSION`].
+    /// The cluster's level of the feature `transaction.version`, which selects the transaction protocol.
     pub fn transaction_version(&self) -> i16 {
         self.feature(TRANSACTION_VERSION)
     }
 
-    /// Checks that the cluster's storage level is at least `level`.
+    /// Checks that the cluster's storage level (`storage.version`) is at least `level`.
     ///
     /// # Errors
     /// The storage level is lower.
@@ -123,15 +125,15 @@ impl Image {
         level.require(self.feature(STORAGE_VERSION))
     }
 
-    /// Whether the storage level is at least 3. Features of that level fall back to an older behavior below it, whereas
-    /// a command that needs a later level is rejected before it is proposed.
+    /// Whether the storage level (`storage.version`) is at least 3. Below level 3, the features of that level fall back
+    /// to an older behavior. In contrast, a command that needs level 4 or higher is rejected before it is proposed.
     pub fn has_level3(&self) -> bool {
         self.settings.has(Level::V3)
     }
 }
 
-/// Sets the first storage level of a new cluster, and records that the cluster started at this level. Returns false and
-/// changes nothing if the cluster already has level 4 or higher, or if `level` is below 4.
+/// Sets the first storage level (`storage.version`) of a new cluster, and records that the cluster started at this
+/// level. Returns false and changes nothing if the cluster already has level 4 or higher, or if `level` is below 4.
 pub(super) fn set_first_level(image: &mut Image, FirstLevel { level, security, streams }: FirstLevel) -> bool {
     if image.settings.has(Level::V4) || level < Level::V4.number() {
         return false;
@@ -146,8 +148,8 @@ pub(super) fn set_first_level(image: &mut Image, FirstLevel { level, security, s
     true
 }
 
-/// Sets feature levels, and returns one result for each update. Only an upgrade may set `storage.version`. The same
-/// upgrade may also set the features that its new level introduces, as `flotilla cluster features finalize` does.
+/// Sets feature levels, and returns one result for each update. Only `Command::Upgrade` may set `storage.version`. That
+/// command may also set the features that the new level introduces, as `flotilla cluster features finalize` does.
 pub(super) fn update_features(image: &mut Image, update: UpdateFeatures, is_upgrade: bool) -> Vec<Result<(), Error>> {
     let mut known = vec![GROUP_VERSION, METADATA_VERSION];
     if is_upgrade {

@@ -26,10 +26,11 @@ use crate::tally::Tally;
 /// An upper bound of the fixed size of a topic, queue, exchange, virtual host or operation, without its strings and
 /// partitions.
 const FRAME_BYTES: usize = 256;
-/// The bytes of one replica id in all three lists that can contain it during a reassignment.
+/// The bytes of one replica id in a partition's `replicas`, `adding` and `removing` together, as an upper bound for a
+/// reassignment.
 const REPLICA_BYTES: usize = 3 * 9;
 
-/// The bytes that a stream needs beyond those of a queue: its topic's configs, and its entry in the sections.
+/// The bytes that a stream needs beyond those of a queue: its topic's configs, and its entry in the image's `Sections`.
 const STREAM_BYTES: usize = 128;
 
 /// A view of the image that estimates its size in a snapshot, and how much a command can add to that size.
@@ -45,7 +46,8 @@ impl Image {
 }
 
 impl MetadataSize<'_> {
-    /// Admits a command for proposal. Returns an upper bound of the bytes that it adds.
+    /// Checks that the metadata has room for a command before it is proposed. Returns an upper bound of the bytes that
+    /// the command adds.
     ///
     /// # Errors
     /// The command would exceed the size limit. The error is the outcome to return to the client.
@@ -62,7 +64,8 @@ impl MetadataSize<'_> {
         }
     }
 
-    /// Whether a full cluster needs the command to move replicas, to free its disks, or to let groups consume.
+    /// Whether the command gets the higher size limit, because a cluster whose metadata is full still needs it to move
+    /// replicas, to free disk space, or to let groups consume.
     fn is_remedy(self, command: &Command) -> bool {
         let frees = |key: &str| RETENTION_KEYS.contains(&key) || key == RECLAIM_HISTORY;
         match command {
@@ -148,10 +151,12 @@ impl MetadataSize<'_> {
                 .filter(|change| change.sets_any())
                 .map(|change| FRAME_BYTES + stored(&Named(change)))
                 .sum(),
-            // The factor covers what apply adds to the names in the command: epochs, and the side of each group.
+            // The metadata stores more than the names in a migration command: epochs, and which cluster serves each
+            // consumer group. The factor 4 covers that.
             Command::Migrate(migrate) if migrate.0.grows() => 2 * FRAME_BYTES + 4 * stored(migrate),
             Command::Found { cluster_id, .. } => cluster_id.len(),
-            // The cluster cannot work without these commands, and limits on counts bound their size.
+            // These commands count as adding nothing, so they are always admitted. The cluster cannot work without
+            // them, and other limits bound what they store.
             Command::RegisterNode(_)
             | Command::UpdateNode(_)
             | Command::DeleteTopics(_)
@@ -211,7 +216,7 @@ impl MetadataSize<'_> {
             match (op.kind, known) {
                 (OpKind::Delete | OpKind::Subtract, Some(_)) | (OpKind::Delete, None) => 0,
                 (OpKind::Set, Some(known)) => given.saturating_sub(stored(known)),
-                // The length prefix of the value may grow too.
+                // Appending to a config value can also lengthen the value's length prefix.
                 (OpKind::Append, Some(_)) => given + 4,
                 (_, None) => {
                     let inherited =
@@ -306,7 +311,7 @@ fn partition_bytes(replicas: usize) -> usize {
 fn replicas_growth(image: &Image, alter: &AlterReplicas) -> usize {
     let grows = |change: &super::ReplicaChange| match &change.to {
         Wanted::On(nodes) => {
-            // Each present replica may be listed as being removed.
+            // A reassignment may list each of the partition's current replicas as being removed.
             let present = image.any_topic(&change.topic).and_then(|topic| topic.partition(change.index));
             nodes.len().max(present.map_or(0, |partition| partition.replicas.len())) * REPLICA_BYTES
         }
@@ -333,7 +338,7 @@ impl Vhost {
             source + spec + bindings.sum::<usize>()
         });
         let policies = self.policies.iter().map(|(name, policy)| stored(&**name) + stored(&**policy));
-        // The constant covers the length prefixes of the four lists.
+        // `4 * 5` bytes cover the length prefixes of the lists of queues, exchanges, bindings and policies.
         4 * 5 + queues + exchanges.sum::<usize>() + policies.sum::<usize>()
     }
 }

@@ -63,7 +63,8 @@ pub struct Settings {
     /// Configs of groups and of subscriptions to client metrics; no entry is empty. Stored in [`Annotations`].
     #[serde(skip)]
     pub named: Arc<BTreeMap<ConfigResource, Configs>>,
-    /// The state that is stored with field names. Version 3 of the snapshot format stores it after the annotations.
+    /// The extensible part of the metadata, which is stored with field names. Version 3 of the snapshot format stores
+    /// it last.
     #[serde(skip)]
     pub sections: Arc<Sections>,
 }
@@ -110,7 +111,7 @@ pub struct Image {
     pub founders: u32,
     /// Increases by one with each command that changes the metadata.
     pub version: u64,
-    /// Registered nodes.
+    /// The registered nodes, by node id.
     pub nodes: BTreeMap<NodeId, Arc<Node>>,
     /// Topics by name.
     pub topics: SharedMap<Arc<str>, Arc<Topic>>,
@@ -149,7 +150,8 @@ pub struct Snapshot {
     pub operations: Vec<Operation>,
     pub retired: Retirements,
     pub topology: Vec<VhostSnapshot>,
-    /// Present from storage level 3 on. Version 2 of the snapshot format stores them after the other fields.
+    /// Group configs, declared arguments and virtual host metadata, present from storage level 3 on
+    /// (`storage.version`). Version 2 of the snapshot format stores them after the other fields.
     #[serde(skip)]
     pub annotations: Option<Annotations>,
 }
@@ -251,7 +253,7 @@ impl Image {
         self.groups_of_node_from(node, GroupId(0))
     }
 
-    /// Like [`Self::groups_of_node`], starting at group `first`.
+    /// The partitions that have a replica on `node`, ordered by Raft group id and starting at group `first`.
     pub fn groups_of_node_from(
         &self,
         node: NodeId,
@@ -279,7 +281,8 @@ impl Image {
         self.journal.since(version)
     }
 
-    /// Records that the version being drafted changes the partition of `group`, which must be in the indexes.
+    /// Records in the journal of changed partitions that the next version of the image changes the partition of
+    /// `group`. The partition must already be in the indexes.
     pub(super) fn record_change(&mut self, group: GroupId) {
         if let Some((topic, _)) = self.partition_of_group(group) {
             let name = Arc::from(topic.name.as_str());
@@ -306,7 +309,8 @@ impl Image {
     pub(super) fn remove_topic(&mut self, topic: &Topic) {
         queues::forget_queue_of(self, topic.id);
 
-        // The journal finds the topic's name through the indexes, so record the changes before removing the topic.
+        // The journal of changed partitions looks up the topic's name in the indexes, so record the changes before
+        // removing the topic.
         for partition in &topic.partitions {
             self.record_change(partition.group);
         }
@@ -364,8 +368,8 @@ impl Image {
 
     /// Builds an image and its indexes from a snapshot.
     pub(super) fn restore(mut snapshot: Snapshot) -> Self {
-        // Queues, exchanges and policies are stored without their newer fields. Fill those in from the sections and the
-        // annotations before building the topology.
+        // A snapshot stores the newer fields of queues, exchanges and policies separately, in `Sections` and
+        // `Annotations`. Fill those fields in before building the topology.
         snapshot.settings.sections.mark_streams(&mut snapshot.topology);
         if let Some(annotations) = &snapshot.annotations {
             annotations.declared.fill(&mut snapshot.topology);
@@ -391,7 +395,8 @@ impl Image {
         strings::index_strings(&mut image);
         annotations::restore_annotations(&mut image, snapshot.annotations.unwrap_or_default());
 
-        // The snapshot does not say what changed in earlier versions, so discard what `put_topic` has recorded.
+        // A snapshot does not say which partitions changed in earlier versions, so discard the changes that `put_topic`
+        // has recorded during the restore.
         image.journal = Journal::after(image.version);
         image
     }

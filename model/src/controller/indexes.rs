@@ -30,7 +30,7 @@ pub(super) struct Held {
 pub(super) struct Indexes {
     pub by_id: SharedMap<TopicId, Arc<Topic>>,
     pub by_group: SharedMap<GroupId, GroupBlock>,
-    /// Contains only the nodes that hold a replica.
+    /// The numbers of replicas and preferred leaderships of each node. A node without replicas has no entry.
     pub by_node: SharedMap<NodeId, Held>,
     by_collision_key: SharedMap<String, TopicId>,
 }
@@ -41,7 +41,7 @@ fn collision_key(name: &str) -> Option<String> {
 }
 
 impl Indexes {
-    /// The topic whose name collides with `name`.
+    /// The topic whose name collides with `name` when '.' and '_' count as the same character.
     pub fn colliding(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_id.get(self.by_collision_key.get(&collision_key(name)?)?)
     }
@@ -77,7 +77,8 @@ impl Indexes {
         }
     }
 
-    /// Indexes the Raft group of a new partition. Extends the previous block if both group and partition follow it.
+    /// Indexes the Raft group of a new partition. If the group id and the partition index both continue the previous
+    /// `GroupBlock`, extends that block instead of adding one.
     fn add_group(&mut self, group: GroupId, topic: TopicId, index: i32) {
         let before = self.by_group.range(..=group).next_back();
         if let Some((&first, &block)) = before {

@@ -14,7 +14,8 @@ use crate::ids::{PartitionIndex, TopicId};
 use crate::limits;
 
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
-/// No client can give this name to a topic, since Kafka allows no colon.
+/// The name of the hidden topic that stores Redis strings. No client can create a topic with this name, because Kafka
+/// allows no colon.
 pub const STRINGS_TOPIC: &str = "redis:strings";
 const REPLICATION: &str = "offsets.topic.replication.factor";
 
@@ -93,7 +94,8 @@ pub(super) fn default_partitions_of(image: &Image, name: &str) -> i32 {
 pub(super) fn default_replication_of(image: &Image, name: &str) -> usize {
     match has_shard_replication(name) {
         true => match topics::capped_replication(image, REPLICATION) {
-            // Round down to an odd count: with two replicas, losing either node would stop all groups.
+            // Round the replication factor down to an odd number: with two replicas, losing either node would stop all
+            // consumer groups.
             fewer if fewer < topics::configured_replication(image, REPLICATION) => (fewer - 1) | 1,
             all => all,
         },

@@ -10,14 +10,14 @@ use crate::ids::GroupId;
 use crate::limits::JOURNAL_ENTRIES_KEPT;
 use crate::shared::SharedMap;
 
-/// The groups of changed partitions, each with the name of its topic.
+/// The Raft group ids of changed partitions, each with the name of the partition's topic.
 pub type Changed = BTreeMap<GroupId, Arc<str>>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Journal {
     /// The topic name of each changed partition, by the version of the change and the partition's Raft group.
     entries: SharedMap<(u64, GroupId), Arc<str>>,
-    /// The journal contains every change of the versions after this one.
+    /// The image version after which the journal contains every change.
     complete_after: u64,
 }
 

@@ -1,6 +1,7 @@
-//! The controller's record of migrations from other brokers (ADR 058). The record decides which side of each topic is
-//! writable, and the partitions follow it (`crate::mirror`). Progress that only `flotilla migrate` understands, such as
-//! gaps and pairs of offsets, is stored in notes.
+//! The controller's record of migrations from other brokers (ADR 058). For each topic, the record decides whether
+//! clients write to the source broker or to this cluster, and the topic's partitions follow that decision
+//! (`crate::mirror`). Progress that only `flotilla migrate` understands, such as gaps and pairs of offsets, is stored
+//! in key-value *notes*.
 //!
 //! Invariant: an epoch is the version of the image that assigned it, so epochs grow across all migrations.
 
@@ -23,21 +24,22 @@ pub struct Migration {
     pub epoch: u64,
     /// The migrated topics, by their names in this cluster.
     pub topics: Arc<BTreeMap<String, MigratedTopic>>,
-    /// A consumer group without an entry is active at the source.
+    /// The cluster that serves each consumer group. A group without an entry is active at the source broker.
     pub groups: Arc<BTreeMap<String, Side>>,
     pub notes: Arc<BTreeMap<String, Arc<str>>>,
     pub report: RunReport,
-    /// The time of the last report or start, in ms since 1970.
+    /// The time at which `flotilla migrate run` last started or reported its progress, in ms since 1970.
     pub reported_ms: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationSource {
-    /// Contains neither credentials nor a query.
+    /// The URL of the source broker, without credentials and without a query string.
     pub url: String,
-    /// Never changes during a migration. Kafka's cluster id is an example. Empty if the source has no identity.
+    /// Identifies the source broker, for example by its Kafka cluster id, and never changes during a migration. Empty
+    /// if the source has no such id.
     pub identity: String,
-    /// The patterns of `--only`.
+    /// The patterns of `flotilla migrate --only`, which select the topics, streams or queues to migrate.
     pub only: Vec<String>,
 }
 
@@ -49,9 +51,11 @@ pub enum Side {
     #[default]
     Source,
     Flotilla,
-    /// A rollback has made the topic read-only, and the source may still lack records.
+    /// A rollback has made the topic read-only in this cluster, and the source broker may still lack some of its
+    /// records.
     Returning,
-    /// The topic is read-only, and all its records are verified at the source.
+    /// After a rollback, the topic is read-only in this cluster, and the source broker is verified to have all its
+    /// records.
     Returned,
     /// The topic is leaving the migration, and becomes an ordinary topic.
     Released,
@@ -61,20 +65,20 @@ pub enum Side {
 pub struct MigratedTopic {
     pub id: TopicId,
     pub side: Side,
-    /// The epoch of the last decision about this topic.
+    /// The epoch (an image version) of the migration's last decision about this topic, such as its cutover.
     pub epoch: u64,
     /// Whether retention keeps new records until they are copied back to the source, which a rollback needs.
     pub copies_back: bool,
-    /// Whether the side was ever `Flotilla`.
+    /// Whether the topic was ever cut over, so that clients could write to it in this cluster.
     pub was_writable: bool,
 }
 
 /// The progress that `flotilla migrate run` last reported. In each field, `None` means unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunReport {
-    /// The number of offsets that the mirrors lack.
+    /// The number of offsets that remain to be copied from the source broker to this cluster.
     pub lag: Option<u64>,
-    /// The number of offsets that the source lacks.
+    /// The number of offsets that remain to be copied back from this cluster to the source broker.
     pub lag_back: Option<u64>,
     pub remaining_seconds: Option<u64>,
     /// One sentence for each stopped log, gap or conflict. The health report shows these sentences.
@@ -92,7 +96,8 @@ impl Migration {
 }
 
 impl Side {
-    /// Whether a topic may go from this side to `next`. A topic that was cut over never becomes a mirror again.
+    /// Whether a migrated topic may change from this state to `next`. After its cutover, a topic never goes back to
+    /// copying from the source broker.
     pub fn leads_to(self, next: Self) -> bool {
         match (self, next) {
             (Self::Source | Self::Returning, Self::Flotilla)
@@ -103,7 +108,7 @@ impl Side {
         }
     }
 
-    /// The phase that the partitions of a topic on this side must reach.
+    /// The `MirrorPhase` that a topic's partitions must reach while the topic is in this state of its migration.
     pub fn phase(self) -> MirrorPhase {
         match self {
             Self::Source => MirrorPhase::Copying,

@@ -99,7 +99,7 @@ fn try_replace_store(image: &mut Image, registration: Registration, terms: &Term
         return Err(Error::new(Code::NodeNotRegistered, format!("node {id} is not registered")));
     };
 
-    // A retry of a replacement that has succeeded gets the same result.
+    // If this data directory has already replaced the old one, the command is a retry and gets the same result.
     if known.store == store {
         return Ok(known.epoch);
     }

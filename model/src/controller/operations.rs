@@ -46,9 +46,9 @@ pub struct Operation {
     pub moves: Vec<Move>,
     /// The indexes of the finished `moves`.
     pub done: BTreeSet<u32>,
-    /// The number of moves; for a drain, the number of leaderships at its start.
+    /// The number of partition moves. For a drain, the number of partitions that the node led when the drain started.
     pub total: u32,
-    /// The finished part of `total`.
+    /// The number of finished moves, or for a drain the number of transferred leaderships.
     pub finished: u32,
     /// The total bytes that the moves must copy.
     pub bytes: u64,
@@ -82,17 +82,17 @@ impl OperationKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationState {
     Running,
-    /// No further move starts.
+    /// The operation starts no further partition moves until it is resumed.
     Paused,
     /// The operation was stopped before it finished.
     Cancelled,
     Finished,
-    /// The moves that are not done were skipped; the note says why.
+    /// The operation ended and skipped its unfinished moves. `Operation::note` says why.
     Failed,
 }
 
 impl OperationState {
-    /// Whether the state is final.
+    /// Whether an operation in this state has ended, so that it is neither running nor paused.
     pub fn is_end(self) -> bool {
         !matches!(self, OperationState::Running | OperationState::Paused)
     }
@@ -132,7 +132,8 @@ pub enum Operate {
     ForgetFounders,
 }
 
-/// The fields of [`Operate::Start`] that a drain uses.
+/// A request to drain a node, that is, to transfer its leaderships away. It holds the fields of [`Operate::Start`] that
+/// a drain uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     pub token: u64,
@@ -172,8 +173,9 @@ impl Operation {
         (0..).zip(&self.moves).filter(|(place, _)| !self.done.contains(place))
     }
 
-    /// Whether this is a decommission whose node still holds a replica. A topic can be created between the leader's
-    /// last check of the node and its command to finish. The check applies from storage level 7 on.
+    /// Whether this is a decommission whose node still holds a replica. That happens if a topic is created after the
+    /// controller's leader last checked the node, but before its command to finish. Always false below storage level 7
+    /// (`storage.version`).
     fn has_late_replica(&self, image: &Image) -> bool {
         image.settings.has(Level::V7) && matches!(self.kind, OperationKind::Decommission(node) if image.is_used(node))
     }
@@ -338,7 +340,7 @@ fn change_operation(
     change: impl FnOnce(&mut Operation),
 ) -> Result<u64, Error> {
     let reject = |message: String| Err(Error::new(Code::InvalidRequest, message));
-    // Below storage level 3, an ended operation keeps none of its moves.
+    // Below storage level 3 (`storage.version`), an ended operation keeps none of its moves.
     let kept = if image.has_level3() { limits::OPERATION_MOVES_KEPT } else { 0 };
     let Some(operation) = image.operations.get_mut(&id) else {
         return reject(format!("there is no operation {id}"));

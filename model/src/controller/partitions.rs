@@ -19,7 +19,7 @@ pub struct CreatePartitions {
     pub validate_only: bool,
 }
 
-/// A topic to grow.
+/// A request to add partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MorePartitions {
     pub topic: String,
@@ -43,7 +43,8 @@ fn grow_topic(image: &mut Image, more: &MorePartitions, loads: &mut Loads) -> Re
     let replication = topic.partitions.first().map_or(1, |partition| partition.wanted().count());
     let placed = match &more.assignments {
         None => {
-            // Place on a copy, so that a failure does not distort the loads for the command's other topics.
+            // Place the replicas on a copy of the node loads, so that a failure leaves the loads correct for the
+            // command's other topics.
             let mut draft = loads.clone();
             let placed = draft.place(added, replication)?;
             *loads = draft;

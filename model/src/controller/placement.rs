@@ -21,12 +21,13 @@ use crate::ids::NodeId;
 use crate::level::Level;
 use crate::limits;
 
-/// The inputs of placement that only the proposing leader knows.
+/// The inputs of replica placement that only the controller's leader knows, such as the dead nodes. The leader attaches
+/// them to the command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// The nodes that the leader considers dead. Unregistered ids are ignored.
     pub dead: BTreeSet<NodeId>,
-    /// No node gets more replicas than this, nor than [`limits::REPLICAS_PER_NODE_MAX`].
+    /// The most replicas that placement puts on one node. [`limits::REPLICAS_PER_NODE_MAX`] applies as well.
     pub replicas_per_node_max: u32,
 }
 
@@ -55,7 +56,8 @@ pub enum Placing {
 #[derive(Clone, Debug, Default)]
 struct Load {
     dead: bool,
-    /// The node is decommissioned, so even a dead node is a better choice. Set from storage level 7 on.
+    /// The node is decommissioned, so even a dead node is a better choice. Set from storage level 7 on
+    /// (`storage.version`).
     is_last_resort: bool,
     replicas: usize,
     leaders: usize,
@@ -139,7 +141,8 @@ impl Loads {
         Ok(chosen)
     }
 
-    /// Extends `chosen` to `replication` nodes, with at most `dead_max` dead nodes.
+    /// Adds nodes to a partition's `chosen` nodes until there are `replication` of them, of which at most `dead_max`
+    /// are dead.
     pub(super) fn fill(
         &self,
         mut chosen: Vec<NodeId>,

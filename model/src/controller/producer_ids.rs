@@ -14,11 +14,11 @@ use crate::planted::{self, Bug};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllocateProducerIds {
     pub node: NodeId,
-    /// The number of ids, usually [`limits::PRODUCER_ID_BLOCK`].
+    /// The number of producer ids to allocate, usually [`limits::PRODUCER_ID_BLOCK`].
     pub count: i64,
 }
 
-/// Ids `first .. first + count`.
+/// A block of `count` consecutive producer ids that starts at `first`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerIdBlock {
     pub first: i64,

@@ -26,7 +26,8 @@ pub const QUOTA_UNIT: u64 = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum QuotaName {
     Named(String),
-    /// Matches every name that has no entry of its own. Each name is measured separately.
+    /// Kafka's default entity, which matches every user, client id or address that has no quota entry of its own. The
+    /// usage of each is measured separately.
     Default,
 }
 
@@ -42,7 +43,7 @@ pub struct QuotaEntity {
     pub ip: Option<QuotaName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<String>,
-    /// Requires storage level 6.
+    /// The prefix of the topic names that share a disk quota. Requires storage level 6 (`storage.version`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_prefix: Option<String>,
 }
@@ -86,13 +87,13 @@ pub enum QuotaKey {
     ProducerByteRate,
     ConsumerByteRate,
     ControllerMutationRate,
-    /// Stored and reported for compatibility with Kafka, but not enforced.
+    /// Kafka's `request_percentage`. It is stored and reported for compatibility, but not enforced.
     RequestPercentage,
     ConnectionCreationRate,
     MaxConnections,
     MaxChannels,
     MaxQueues,
-    /// Requires storage level 6.
+    /// The disk quota of a virtual host or a topic prefix. Requires storage level 6 (`storage.version`).
     MaxDiskBytes,
 }
 
@@ -127,13 +128,14 @@ impl QuotaKey {
         Self::ALL.into_iter().find(|key| key.name() == name)
     }
 
-    /// Whether this key is managed like RabbitMQ's limits. The other keys are Kafka's.
+    /// Whether this quota is managed like RabbitMQ's limits, such as `max-connections`. The others are Kafka's client
+    /// quotas.
     pub fn is_limit(self) -> bool {
         matches!(self, Self::MaxConnections | Self::MaxChannels | Self::MaxQueues | Self::MaxDiskBytes)
     }
 }
 
-/// The limits of one entity, in thousandths.
+/// The quota values of one entity, such as a user, in thousandths.
 pub type QuotaValues = BTreeMap<QuotaKey, u64>;
 
 /// Converts a stored value to the number that clients see. The largest value stands for Java's `Long.MAX_VALUE`, which
@@ -206,7 +208,8 @@ impl Quotas {
     }
 }
 
-/// The values of an entity's field that match `name`, the most specific first.
+/// The three forms in which a quota entry can match the user or client id `name`, the most specific first: by name, as
+/// the default, or by omitting the field.
 fn choices(name: &str) -> [Option<QuotaName>; 3] {
     [Some(QuotaName::Named(name.to_owned())), Some(QuotaName::Default), None]
 }

@@ -29,8 +29,10 @@ use crate::ids::{GroupId, NodeId, ReplicaId};
 
 pub use survey::{LogPosition, NodeSurvey, RecoveryRecord, StoredReplica, Survey};
 
-// The lost nodes may have continued as a majority of their own. Each counter skips more than they can have used.
-/// The Raft indexes that the controller and a coordinator shard skip. Their commands use the index as a version.
+// The lost nodes may have continued as a majority of their own. A recovery therefore advances each counter below by
+// more than those nodes can have used.
+/// The number of Raft indexes that a recovery skips in the controller and in a coordinator shard, whose commands use
+/// the index as a version.
 pub const INDEXES_SKIPPED: u64 = 1 << 30;
 /// Raft terms skip less than the other counters, because they serve as Kafka's leader epochs, which have only 31 bits.
 const TERMS_SKIPPED: u64 = 100_000;
@@ -63,7 +65,7 @@ pub struct Plan {
     /// The nodes to remove. Nodes that were already removed are left out.
     pub lost: BTreeSet<NodeId>,
     pub survivors: BTreeSet<NodeId>,
-    /// False if an earlier recovery has already done all the work.
+    /// Whether the recovery has anything to do. False if an earlier recovery has already done all the work.
     pub is_needed: bool,
     /// The affected partitions, in the order of their Raft groups.
     pub logs: Vec<LogPlan>,
@@ -76,7 +78,7 @@ pub struct Plan {
 pub struct LogPlan {
     pub group: GroupId,
     pub outcome: LogOutcome,
-    /// The replica whose log continues. `None` if the partition is deleted.
+    /// The replica from whose log the partition continues. `None` if the partition is deleted.
     pub source: Option<ReplicaId>,
     /// The nodes that hold the partition once it is repaired.
     pub nodes: Vec<NodeId>,
@@ -96,22 +98,24 @@ pub enum LogOutcome {
     Deleted,
 }
 
-/// What every survivor installs together with the recovered metadata.
+/// The Raft state of the recovered controller, and the Raft groups that the recovery affects. Every surviving node
+/// installs this together with the recovered metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installation {
     /// The last log id of the controller's snapshot.
     pub last: LogPosition,
     pub voters: BTreeSet<ReplicaId>,
     pub learners: BTreeSet<ReplicaId>,
-    /// The groups that may have lost writes. See [`RecoveryRecord::forced`].
+    /// The Raft groups that have lost their majority, and so may have lost writes. See [`RecoveryRecord::forced`].
     pub forced: BTreeMap<GroupId, u64>,
-    /// The groups that restart with an empty log. See [`RecoveryRecord::emptied`].
+    /// The Raft groups that restart with an empty log. See [`RecoveryRecord::emptied`].
     pub emptied: BTreeSet<GroupId>,
-    /// The groups on surviving disks that the metadata does not know. See [`RecoveryRecord::unknown`].
+    /// The Raft groups on surviving disks that the metadata does not know. See [`RecoveryRecord::unknown`].
     pub unknown: BTreeSet<GroupId>,
 }
 
-/// A replica that becomes the only voter of its partition, with a membership entry of `term`.
+/// A replica that the recovery makes the only voter of its partition, by writing a membership entry with the Raft term
+/// `term`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForcedReplica {
     pub group: GroupId,
@@ -161,8 +165,9 @@ impl Plan {
         Ok(Self { lost, survivors, is_needed, logs, installation, metadata: recovered.snapshot() })
     }
 
-    /// Selects the replicas that become the only voters of their partitions. `survey` must be taken after the metadata
-    /// was installed. A partition is forced only if it lacks a majority in both the first survey and this one.
+    /// Selects the replicas that become the only voters of their partitions. `survey` lists the replicas on the
+    /// surviving disks, and must be taken after the recovered metadata was installed. A partition gets such a voter
+    /// only if it lacks a majority both in this survey and in the survey that the plan was made from.
     pub fn forced_replicas(&self, survey: &Survey) -> Vec<ForcedReplica> {
         let mut forced = Vec::new();
         for log in self.logs.iter().filter(|log| log.outcome != LogOutcome::Intact) {
@@ -234,8 +239,8 @@ fn deleted_logs(before: &Image, after: &Image) -> Vec<LogPlan> {
     deleted.flat_map(|topic| &topic.partitions).map(|partition| plan(partition.group)).collect()
 }
 
-/// Chooses the voters and learners of the recovered controller, and the log id of its snapshot. `forced` lists the
-/// forced partitions, and the groups that an unfinished recovery has forced.
+/// Chooses the voters and learners of the recovered controller, and the log id of its snapshot. `forced` lists the Raft
+/// groups that this recovery, or an earlier unfinished one, reduces to a single voter.
 fn plan_controller(
     image: &Image,
     survivors: &BTreeSet<NodeId>,
@@ -278,7 +283,8 @@ fn retire_nodes(image: &mut Image, terms: &Terms) {
     image.founders = image.founders.min(image.nodes.len() as u32);
 }
 
-/// Advances the counters beyond every value that the lost nodes may have used.
+/// Advances the next Raft group id, the image version and the next producer id beyond every value that the lost nodes
+/// may have used.
 fn skip_ids(image: &mut Image, unknown: &BTreeSet<GroupId>) {
     let highest = unknown.last().map_or(image.next_group, |group| image.next_group.max(*group));
     image.next_group = GroupId(highest.0.saturating_add(GROUPS_SKIPPED));

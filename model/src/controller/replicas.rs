@@ -58,7 +58,7 @@ impl Partition {
         distinct(self.replicas.iter().copied())
     }
 
-    /// The target replicas.
+    /// The target replicas: all replicas of the partition except those that are being removed.
     pub fn wanted(&self) -> impl Iterator<Item = ReplicaId> {
         self.replicas.iter().copied().filter(|replica| !self.removing.contains(replica))
     }
@@ -68,7 +68,7 @@ impl Partition {
         self.replicas.iter().copied().filter(|replica| !self.adding.contains(replica))
     }
 
-    /// Whether a replica is, or may still be, on `node`.
+    /// Whether the partition has a replica on `node`, including a replica that is still being removed.
     pub fn is_on(&self, node: NodeId) -> bool {
         self.replicas.iter().any(|replica| replica.node() == node)
     }
@@ -78,7 +78,7 @@ impl Partition {
         self.replicas.iter().copied().filter(|replica| replica.node() == node).max()
     }
 
-    /// The replicas that initialize the Raft group; `None` once a change has finished.
+    /// The replicas that bootstrap the partition's Raft group, or `None` once a reassignment has finished.
     pub fn founders(&self) -> Option<Vec<ReplicaId>> {
         (!self.is_settled).then(|| self.before().filter(|replica| replica.revision() == 1).collect())
     }
@@ -94,7 +94,7 @@ impl Partition {
         self.revision += 1;
     }
 
-    /// The id of a new replica on `node`, in the next revision.
+    /// The id of a new replica on `node`, which carries the next revision of the partition's placement.
     fn fresh(&self, node: NodeId) -> ReplicaId {
         let revision = if planted::is(Bug::ReplicaIdReused) { 1 } else { self.revision + 1 };
         let replica = ReplicaId::new(node, revision);

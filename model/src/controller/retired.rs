@@ -22,16 +22,16 @@ pub struct Retired {
     pub node: NodeId,
     /// The id of the node's last data directory.
     pub store: StoreId,
-    /// The node's last incarnation.
+    /// The node's last incarnation, a number that increases each time the node id gets a new data directory.
     pub incarnation: u32,
 }
 
-/// All removed nodes.
+/// The record of removed nodes, which keeps them from returning with their old data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retirements {
     /// The latest removals, oldest first.
     known: VecDeque<Retired>,
-    /// The highest incarnation dropped from `known`.
+    /// The highest incarnation (`Node::incarnation`) among the old removals that were dropped from `known`.
     forgotten: u32,
 }
 
@@ -51,7 +51,8 @@ impl Retirements {
         self.known.iter().any(|retired| retired.node == node)
     }
 
-    /// The incarnation for a new node with this id, which is higher than that of any removed node with the same id.
+    /// The incarnation for a new node with this id. The number is higher than that of any removed node with the same
+    /// id, so Raft treats the node as a new member.
     pub(super) fn next_incarnation(&self, node: NodeId) -> u32 {
         let known = self.known.iter().filter(|retired| retired.node == node).map(|retired| retired.incarnation);
         known.max().unwrap_or(self.forgotten) + 1

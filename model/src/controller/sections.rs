@@ -4,7 +4,8 @@
 //! and a field that has its default value is omitted. An older release can thus read the snapshot until the field is
 //! used.
 //!
-//! Invariant: only commands of storage level 4 or above change the sections, so snapshots of lower levels lose nothing.
+//! Invariant: only commands of storage level 4 or above (`storage.version`) change the sections, so snapshots of lower
+//! levels lose nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +19,12 @@ use super::security::Security;
 use super::topology::{Origin, SubjectStream};
 use crate::named::is_default;
 
-/// One field for each subject. Snapshots, backups, digests and the size of the image include every field.
+/// The extensible part of the metadata, with one field for each subject, such as security or quotas. Snapshots,
+/// backups, digests and the size of the image include every field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sections {
-    /// The storage level at which the cluster was bootstrapped, or `None` if that level was below 4.
+    /// The storage level (`storage.version`) at which the cluster was bootstrapped, or `None` if that level was below
+    /// 4.
     #[serde(default, skip_serializing_if = "is_default")]
     pub founded_at: Option<i16>,
     /// The virtual host and name of each policy whose delivery limit does not apply to classic queues.
@@ -38,13 +41,15 @@ pub struct Sections {
     /// The subjects and limits of the NATS streams and of the log of Redis strings, by Raft group id.
     #[serde(default, skip_serializing_if = "is_default")]
     pub subject_streams: Arc<BTreeMap<u32, Arc<SubjectStream>>>,
-    /// `None` until the archive is first turned on. Storage level 5.
+    /// The settings of the archive (the continuous backup), or `None` until it is first turned on. Requires storage
+    /// level 5 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub archive: Option<ArchiveSettings>,
-    /// Requires storage level 5.
+    /// The client quotas, disk quotas, and limits of users and virtual hosts. Requires storage level 5
+    /// (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub quotas: Arc<Quotas>,
-    /// The migrations from other brokers, by name. Requires storage level 6.
+    /// The migrations from other brokers, by name. Requires storage level 6 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub migrations: BTreeMap<String, Arc<Migration>>,
 }
@@ -60,7 +65,7 @@ pub struct ArchiveSettings {
 }
 
 impl Image {
-    /// `None` while the archive is off.
+    /// The settings of the archive (the continuous backup), or `None` while it is off.
     pub fn archive(&self) -> Option<ArchiveSettings> {
         self.archive_settings().filter(|settings| settings.is_on)
     }

@@ -70,8 +70,8 @@ pub struct Switches {
     pub login_required: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub authorization: Authorization,
-    /// Whether the mode `Closed` also enforces the *strict* permissions, which release 0.2.0 does not require (ADR
-    /// 021). Requires storage level 5.
+    /// Whether the authorization mode `Closed` also enforces the *strict* permissions: the additional checks, such as
+    /// those for streams, that release 0.2.0 does not make (ADR 021). Requires storage level 5 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_strict: bool,
 }
@@ -80,12 +80,12 @@ pub struct Switches {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Authorization {
-    /// The request is served.
+    /// A request that no ACL or grant allows is served anyway.
     #[default]
     Open,
-    /// The request is served, and its missing permission is recorded for the operator.
+    /// A request that no ACL or grant allows is served, and the missing permission is recorded for the operator.
     Watch,
-    /// The request is rejected.
+    /// A request that no ACL or grant allows is rejected.
     Closed,
 }
 
@@ -106,13 +106,13 @@ impl Switches {
         self.login_required || self.authorization == Authorization::Closed
     }
 
-    /// Whether authorization is enforced, except for the strict permissions.
+    /// Whether authorization is enforced, but without the additional checks that `is_strict` turns on.
     pub fn is_lenient(self) -> bool {
         self.authorization == Authorization::Closed && !self.is_strict
     }
 }
 
-/// A certificate authority.
+/// The cluster's certificate authority (CA), with its certificate and private key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
     /// The common name in the CA's certificate.
@@ -122,7 +122,7 @@ pub struct Authority {
     pub key: Secret,
 }
 
-/// A key as text, which `Debug` never shows.
+/// A secret key as text. Its `Debug` output hides the key.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(pub String);

@@ -22,7 +22,8 @@ pub struct ShareSettings {
     pub locks_max: u64,
     pub reads_uncommitted: bool,
     pub can_renew: bool,
-    /// The configured dead-letter topic, even if [`EffectiveConfigs::takes_share_letters`] is false for it.
+    /// The group's configured dead-letter topic, even if that topic does not exist or does not accept dead letters. See
+    /// [`EffectiveConfigs::takes_share_letters`].
     pub dead_letter_topic: Option<String>,
     pub letters_have_value: bool,
     pub ordered_by: Option<OrderedBy>,
@@ -39,7 +40,8 @@ impl EffectiveConfigs<'_> {
             max_ms: value(RETRY_BACKOFF_MAX).parse().unwrap_or(0),
         };
         ShareSettings {
-            // Below storage level 5, an invalid value can be stored. Starting at the earliest offset loses no record.
+            // Below storage level 5 (`storage.version`), an invalid offset reset strategy can be stored. Fall back to
+            // the earliest offset, which loses no record.
             reset: value(OFFSET_RESET).parse().unwrap_or(OffsetReset::Earliest),
             lock_ms: value("share.record.lock.duration.ms").parse().unwrap_or(i64::MAX),
             delivery_limit: value("share.delivery.count.limit").parse().unwrap_or(u32::MAX),
@@ -54,15 +56,17 @@ impl EffectiveConfigs<'_> {
         }
     }
 
-    /// The session timeout of a share group. A value stored below storage level 5, or a changed default, may not exceed
-    /// the heartbeat interval, which would expel every member. In that case, the timeout is two heartbeat intervals.
+    /// The session timeout of a share group. If the configured timeout does not exceed the heartbeat interval, every
+    /// member would be expelled, so two heartbeat intervals are used instead. This can happen after a default has
+    /// changed, or with a value that was stored below storage level 5 (`storage.version`).
     pub fn share_session_ms(self, group: &str, coordinator: NodeId) -> i64 {
         let number = |name: &str| self.group_value(group, name, Some(coordinator)).parse::<i64>().unwrap_or(0);
         let (session, heartbeat) = (number("share.session.timeout.ms"), number("share.heartbeat.interval.ms"));
         if session > heartbeat { session } else { 2 * heartbeat }
     }
 
-    /// Whether a topic exists, and meets Kafka's two conditions for the dead letters of share groups (KIP-1191).
+    /// Whether a topic accepts the dead letters of share groups (KIP-1191): it exists, its name has the configured
+    /// prefix, and its own config allows dead letters.
     pub fn takes_share_letters(self, name: &str) -> bool {
         name.starts_with(self.broker_value(DEAD_LETTER_PREFIX, None))
             && self.image.topic(name).is_some_and(|topic| self.topic_value(topic, TAKES_DEAD_LETTERS, None) == "true")
@@ -70,7 +74,8 @@ impl EffectiveConfigs<'_> {
 }
 
 impl Settings {
-    /// The groups with `flotilla.pins=true`, which need not exist.
+    /// The groups with `flotilla.pins=true`, whose unfinished records retention must keep. A group can have this config
+    /// without existing.
     pub fn pinning_groups(&self) -> impl Iterator<Item = &str> {
         self.named.iter().filter_map(|(resource, configs)| match resource {
             ConfigResource::Group(group) if configs.get(PINS).is_some_and(|pins| pins == "true") => {

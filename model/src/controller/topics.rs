@@ -21,10 +21,10 @@ use crate::{check, limits};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopics {
-    /// An auto-creation creates at most [`limits::AUTO_CREATED_PER_ENTRY_MAX`] of these topics.
+    /// The topics to create. An auto-creation creates at most [`limits::AUTO_CREATED_PER_ENTRY_MAX`] of them.
     pub topics: Vec<NewTopic>,
     pub validate_only: bool,
-    /// Whether this is an auto-creation.
+    /// Whether the topics are created automatically, because a client named them before they existed.
     pub auto: bool,
 }
 
@@ -39,7 +39,7 @@ pub struct NewTopic {
     pub replication: i16,
     /// The nodes of each partition, if the client chooses them. If the map is empty, the controller chooses.
     pub assignments: BTreeMap<i32, Vec<NodeId>>,
-    /// Values that differ from the defaults.
+    /// The topic's configs that override the defaults.
     pub configs: Configs,
 }
 
@@ -202,7 +202,8 @@ fn place_topic(image: &Image, new: &NewTopic, loads: &mut Loads) -> Result<Vec<V
         }
     };
 
-    // Place on a copy, so that a failure does not distort the loads for the command's other topics.
+    // Place the replicas on a copy of the node loads, so that a failure leaves the loads correct for the command's
+    // other topics.
     let mut draft = loads.clone();
     let placed = draft.place(partitions as usize, replication)?;
     *loads = draft;

@@ -85,7 +85,8 @@ pub enum TopologyChange {
     DeclareQueue(NewQueue),
     DeleteQueue {
         name: String,
-        /// If set, the queue must have this topic. This protects a newer queue with the same name.
+        /// If set, the queue is deleted only if it is stored in this topic. This protects a newer queue with the same
+        /// name.
         topic: Option<TopicId>,
     },
     DeclareExchange {
@@ -102,7 +103,8 @@ pub enum TopologyChange {
     /// Deletes the exclusive queues of a node.
     DropOwned {
         node: NodeId,
-        /// The boot id of the node's process whose queues are kept, if any.
+        /// If set, keeps the exclusive queues of the node's process with this boot id, which identifies one run of the
+        /// node.
         but: Option<u64>,
     },
     AddVhost,
@@ -115,30 +117,35 @@ pub enum TopologyChange {
     DropPolicy {
         name: String,
     },
-    /// [`TopologyChange::DeclareQueue`] with the arguments as they were declared. Storage level 3.
+    /// [`TopologyChange::DeclareQueue`] with the arguments as the client sent them. Requires storage level 3
+    /// (`storage.version`).
     DeclareQueueAs(NewQueue, Args),
-    /// [`TopologyChange::DeclareExchange`] with the arguments as they were declared. Storage level 3.
+    /// [`TopologyChange::DeclareExchange`] with the arguments as the client sent them. Requires storage level 3
+    /// (`storage.version`).
     DeclareExchangeAs(String, ExchangeSpec, Args),
-    /// [`TopologyChange::SetPolicy`] with the definition as it was given. Storage level 3.
+    /// [`TopologyChange::SetPolicy`] with the definition as the client sent it. Requires storage level 3
+    /// (`storage.version`).
     SetPolicyAs(String, Policy, Args),
-    /// Creates a virtual host if it is missing, and sets its metadata. Requires storage level 3.
+    /// Creates a virtual host if it is missing, and sets its metadata. Requires storage level 3 (`storage.version`).
     AddVhostAs(VhostMetadata),
     /// [`TopologyChange::SetPolicyAs`] with a delivery limit that does not apply to classic queues. An existing policy
-    /// that is set again unchanged keeps its behavior. Requires storage level 4.
+    /// that is set again unchanged keeps its behavior. Requires storage level 4 (`storage.version`).
     SetPolicySparingClassic(String, Policy, Args),
     /// [`TopologyChange::DeclareQueueAs`] that is rejected if the new queue would use an existing topic. Requires
-    /// storage level 4.
+    /// storage level 4 (`storage.version`).
     DeclareQueueApart(NewQueue, Args),
-    /// Creates a stream unless it exists. Requires storage level 4.
+    /// Creates a stream unless it exists. Requires storage level 4 (`storage.version`).
     DeclareStream(NewStream),
-    /// Creates or updates a NATS stream. Requires storage level 4.
+    /// Creates or updates a NATS stream. Requires storage level 4 (`storage.version`).
     PutStream(Named<PutStream>),
-    /// Creates [`SUBJECTS_EXCHANGE`] if it is missing. Requires storage level 4.
+    /// Creates [`SUBJECTS_EXCHANGE`] if it is missing. Requires storage level 4 (`storage.version`).
     AddSubjectsExchange,
-    /// Creates or updates the log of Redis strings, and ignores the command's virtual host. Requires storage level 5.
+    /// Creates or updates the log of Redis strings, and ignores the command's virtual host. Requires storage level 5
+    /// (`storage.version`).
     PutStrings(Named<PutStrings>),
     /// Sets a policy, and allows more policies per virtual host than the older variants do. A delivery limit does not
-    /// apply to classic queues, as with [`TopologyChange::SetPolicySparingClassic`]. Requires storage level 6.
+    /// apply to classic queues, as with [`TopologyChange::SetPolicySparingClassic`]. Requires storage level 6
+    /// (`storage.version`).
     PutPolicy(String, Policy, Args),
 }
 
@@ -156,7 +163,7 @@ pub struct NewQueue {
 /// The declared settings of a queue. A repeated declaration must have equivalent settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueSpec {
-    /// The flag as declared. It does not affect how the queue is stored.
+    /// AMQP's `durable` flag, as declared. It does not affect how the queue is stored.
     pub durable: bool,
     /// The only connection that may use the queue. The queue is deleted when that connection closes.
     pub exclusive: Option<Owner>,
@@ -164,7 +171,7 @@ pub struct QueueSpec {
     pub auto_delete: bool,
     pub arguments: Arguments,
     /// The arguments as the client sent them, including unknown ones. The state machine ignores them when it compares
-    /// declarations. `None` if the queue was declared below storage level 3.
+    /// declarations. `None` if the queue was declared below storage level 3 (`storage.version`).
     #[serde(skip)]
     pub declared: Option<Args>,
     /// For a stream, the protocol that created it. A stream is a queue whose consumers read messages without removing
@@ -177,7 +184,7 @@ pub struct QueueSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
     pub node: NodeId,
-    /// The boot id of the node's process.
+    /// The boot id of the process that holds the connection. It differs each time the node starts.
     pub boot: u64,
     pub connection: u64,
 }
@@ -200,7 +207,7 @@ pub struct ExchangeSpec {
     pub kind: ExchangeKind,
     /// Whether messages may state a delay before they reach a queue (`x-delayed-message`).
     pub delayed: bool,
-    /// The flag as declared. It does not affect how the exchange is stored.
+    /// AMQP's `durable` flag, as declared. It does not affect how the exchange is stored.
     pub durable: bool,
     /// The exchange is deleted with its last binding.
     pub auto_delete: bool,
@@ -211,7 +218,7 @@ pub struct ExchangeSpec {
     /// The part of a message that a consistent-hash exchange hashes.
     pub hash_on: HashOn,
     /// The arguments as the client sent them, including unknown ones. The comparison of declarations ignores them.
-    /// `None` if the exchange was declared below storage level 3.
+    /// `None` if the exchange was declared below storage level 3 (`storage.version`).
     #[serde(skip)]
     pub declared: Option<Args>,
 }
@@ -225,7 +232,7 @@ pub struct Exchange {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vhost {
-    /// The description, tags and default queue type. They are empty below storage level 3.
+    /// The description, tags and default queue type. They are empty below storage level 3 (`storage.version`).
     pub metadata: Arc<VhostMetadata>,
     /// Queues by name.
     pub queues: SharedMap<Arc<str>, Arc<Queue>>,
@@ -464,7 +471,7 @@ pub(super) fn check_topology(image: &Image, vhost: &str) {
     check!(whole && counted == indexed, TopologyWhole, "{counted} bindings of {indexed}");
 }
 
-/// The approximate size in bytes.
+/// The approximate size of the arguments' names and values, in bytes.
 fn size_of(arguments: &Args) -> usize {
     arguments.iter().map(|(name, value)| name.len() + value.size()).sum()
 }

@@ -13,7 +13,8 @@ use super::placement::{Loads, Terms};
 use super::{Error, Image, Node, Partition, Retirements, Snapshot};
 use crate::ids::{GroupId, NodeId, StoreId};
 
-/// More producer ids than a cluster allocates between a backup and the loss of the cluster.
+/// The step by which a restore advances the next producer id. It exceeds the number of ids that a cluster allocates
+/// between a backup and the loss of the cluster.
 const PRODUCER_ID_STRIDE: i64 = 1 << 30;
 /// A restore advances the next producer id by a multiple of `PRODUCER_ID_STRIDE`, from 1 to this number.
 const STRIDES_MAX: u64 = 1 << 20;

@@ -1,7 +1,7 @@
 //! Validates the configs of a resource: their names, their values, their number, and a group's related timeouts.
 //!
-//! Invariant: at each storage level, these rules accept exactly the configs that the releases of that level accept.
-//! Otherwise, replicas that run different releases would diverge.
+//! Invariant: at each storage level (`storage.version`), these rules accept exactly the configs that the releases of
+//! that level accept. Otherwise, replicas that run different releases would diverge.
 
 use super::{ConfigResource, invalid};
 use crate::config::share::{self, OffsetReset};
@@ -17,8 +17,8 @@ use crate::stream::OrderedBy;
 const CONSUMER_TIMES: [&str; 2] = ["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"];
 const SHARE_TIMES: [&str; 2] = ["share.session.timeout.ms", "share.heartbeat.interval.ms"];
 
-/// The definition of the config `name` at the cluster's storage level. From level 3 on, a broker config may have an
-/// unknown name.
+/// The definition of the config `name` at the cluster's storage level (`storage.version`). From level 3 on, a broker
+/// config may have an unknown name.
 pub(in crate::controller) fn config_key(
     image: &Image,
     resource: &ConfigResource,
@@ -82,7 +82,8 @@ pub(in crate::controller) fn check_configs(
     Ok(())
 }
 
-/// Validates a changed config of a share group beyond its type and range. Below storage level 5, this check is skipped.
+/// Validates a changed config of a share group beyond its type and range. Below storage level 5 (`storage.version`),
+/// this check is skipped.
 fn check_share_value(image: &Image, group: &ConfigResource, name: &str, wanted: &Configs) -> Result<(), Error> {
     let value = wanted.get(name).map_or("", String::as_str);
     let reject =
@@ -102,8 +103,8 @@ fn check_share_value(image: &Image, group: &ConfigResource, name: &str, wanted: 
     }
 }
 
-/// Rejects a config below storage level `level`. Older releases do not know the config and reject it, and all replicas
-/// must reach the same result.
+/// Rejects a config if the storage level (`storage.version`) is below `level`. Older releases do not know the config
+/// and reject it, and all replicas must reach the same result.
 fn require_for_config(image: &Image, level: Level, what: &str) -> Result<(), Error> {
     if image.settings.has(level) {
         return Ok(());

@@ -12,7 +12,8 @@ use crate::limits::{MIGRATION_NOTES_BYTES_MAX, MIGRATIONS_MAX};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationCommand {
     pub name: String,
-    /// If set, the command is rejected unless the migration has this epoch. This fences a superseded run.
+    /// If set, the command is rejected unless the migration has this epoch. This fences a `flotilla migrate run` that a
+    /// newer run has replaced.
     pub epoch: Option<u64>,
     pub change: MigrationChange,
     pub notes: Vec<NoteChange>,
@@ -20,7 +21,8 @@ pub struct MigrationCommand {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MigrationChange {
-    /// Creates the migration, or raises its epoch.
+    /// Creates the migration. If the migration exists, raises its epoch, which fences the previous
+    /// `flotilla migrate run`.
     Start(MigrationSource),
     /// Adds topics to the migration and assigns their epochs. Topics that it already has stay unchanged.
     Add(BTreeMap<String, MigratedTopic>),
@@ -30,8 +32,8 @@ pub enum MigrationChange {
         side: Side,
         copies_back: bool,
     },
-    /// Removes topics from the migration. A released topic stays in the cluster, and a topic whose records are all at
-    /// the source is deleted. With `ends`, the migration is removed as well.
+    /// Removes topics from the migration. A topic in the state `Released` stays in the cluster, and a topic whose
+    /// records are all at the source broker is deleted. If `ends` is set, the migration is removed as well.
     Remove {
         topics: Vec<CheckedTopic>,
         ends: bool,
@@ -50,9 +52,9 @@ pub struct CheckedTopic {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteChange {
     pub key: String,
-    /// `None` deletes the note.
+    /// The new value of the migration's note `key`. `None` deletes the note.
     pub value: Option<String>,
-    /// Whether the note's current value must be `expected`.
+    /// Whether the change is a compare-and-set, which requires the note's current value to be `expected`.
     pub compares: bool,
     pub expected: Option<String>,
 }
@@ -62,7 +64,7 @@ impl NoteChange {
         Self { key: key.into(), value, compares: false, expected: None }
     }
 
-    /// A compare-and-set.
+    /// A compare-and-set of the migration's note `key`: stores `value` only if the current value is `expected`.
     pub fn swap(key: impl Into<String>, expected: Option<String>, value: Option<String>) -> Self {
         Self { key: key.into(), value, compares: true, expected }
     }
@@ -189,7 +191,8 @@ impl Migration {
             return Err(invalid(format!("topic {} cannot go from '{}' to '{side}'", checked.name, topic.side)));
         }
         if side == Side::Flotilla {
-            // Once copying back is turned off, it stays off, because retention may have deleted records since.
+            // Once copying records back to the source broker is turned off, it stays off, because retention may have
+            // deleted records since.
             topic.copies_back = copies_back && (topic.copies_back || topic.side == Side::Source);
             topic.was_writable = true;
         }

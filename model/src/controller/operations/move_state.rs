@@ -1,4 +1,5 @@
-//! Derives the state of a move from the image alone, so that a new leader of the controller can continue it.
+//! Derives the state of a partition move from the metadata image alone, so that a new leader of the controller can
+//! continue the move.
 
 use crate::balance::Move;
 use crate::controller::Image;
@@ -30,7 +31,7 @@ impl Image {
         }
     }
 
-    /// Whether a replica is, or may still be, on `node`.
+    /// Whether any partition has a replica on `node`, including a replica that is still being removed.
     pub fn is_used(&self, node: NodeId) -> bool {
         self.groups_of_node(node).next().is_some()
     }

@@ -1,12 +1,13 @@
-//! Decides the next steps of the operations that move replicas. The controller's leader runs it several times a second.
+//! Decides the next steps of the operations that move replicas, such as a rebalance. The controller's leader runs the
+//! scheduler several times a second.
 //!
 //! A move waits while a target node is down or lacks disk space. A move is *given up* if a target is lost or is leaving
 //! the cluster. A decommission then tries another node, because any node serves its purpose. The other moves continue,
 //! and when only given-up moves remain, the operation fails and names them.
 //!
 //! Every decision follows from the image and the state of the nodes, so a new leader continues where the last stopped.
-//! The operation stores two facts for that. A skipped move is never marked as done. An overtaken move is marked as
-//! done, with an empty list of nodes.
+//! The operation stores two facts for that. A skipped move is never marked as done. An *overtaken* move, whose
+//! partition was deleted or reassigned by another command, is marked as done, with an empty list of nodes.
 //!
 //! Invariant: at most [`MOVES_AT_ONCE`] moves are copying, including those of paused operations.
 
@@ -19,10 +20,11 @@ use crate::ids::{NodeId, PartitionIndex};
 use crate::limits::{MOVES_AT_ONCE, TARGET_TIMEOUT_MINUTES};
 use crate::planted::{self, Bug};
 
-/// The most partitions that an operation's note lists for each reason. The note is stored in the metadata.
+/// The most partitions that an operation's status text lists for each reason. The limit is needed because the text is
+/// stored in the metadata.
 const NAMES_MAX: usize = 20;
 
-/// Whether a node can receive a copy, from best to worst.
+/// Whether a node can receive a new replica. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TargetState {
     Ready,
@@ -52,14 +54,15 @@ impl TargetState {
     }
 }
 
-/// Whether an operation can end after a scheduling round.
+/// Whether an operation can end, according to the scheduler's latest look at its moves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
     #[default]
     Unfinished,
-    /// Every move is done or overtaken. The text is the operation's final note.
+    /// Every move is done, or its partition was deleted or reassigned by another command. The string is the operation's
+    /// final status text.
     Complete(String),
-    /// The remaining moves must be skipped. The text is the operation's final note.
+    /// The operation fails, because its remaining moves cannot proceed. The string is its final status text.
     Failed(String),
 }
 
@@ -72,16 +75,18 @@ pub struct Round {
     pub standing: Standing,
 }
 
-/// Plans one round for each running operation, and shares the limit on moves among them.
+/// Decides the next steps of each running operation, and shares the limit on concurrent partition moves among the
+/// operations.
 pub struct Scheduler<'a> {
     image: &'a Image,
     targets: BTreeMap<NodeId, TargetState>,
-    /// The number of additional moves that may start.
+    /// The number of partition moves that may still start before `MOVES_AT_ONCE` moves are copying.
     free: usize,
 }
 
 impl<'a> Scheduler<'a> {
-    /// `state_of` reports the health of a node. The scheduler itself accounts for decommissioned nodes.
+    /// Creates a scheduler. `state_of` reports the health of a node, and the scheduler finds the decommissioned nodes
+    /// in `image`.
     pub fn new(image: &'a Image, state_of: impl Fn(NodeId) -> TargetState) -> Self {
         let mut targets = BTreeMap::new();
         for node in image.nodes.keys().copied() {
@@ -91,14 +96,16 @@ impl<'a> Scheduler<'a> {
         Self { image, targets, free: MOVES_AT_ONCE.saturating_sub(copying(image).len()) }
     }
 
-    /// Whether [`Self::round`] would look for replacement targets, for which it needs the nodes' load as a [`Fleet`].
+    /// Whether [`Self::round`] would look for nodes to replace lost or decommissioned targets. For that, it needs the
+    /// load of all nodes, as a [`Fleet`].
     pub fn needs_fleet(&self, operation: &Operation) -> bool {
         let may_replace =
             matches!(operation.kind, OperationKind::Decommission(_)) || planted::is(Bug::PausedTargetGivenUp);
         may_replace && operation.left().any(|(_, one)| self.is_given_up(one))
     }
 
-    /// Decides the next steps of `operation`. Without a `fleet`, given-up targets are not replaced.
+    /// Decides the next steps of `operation`. Lost or decommissioned target nodes are replaced only if the caller
+    /// passes `fleet`, the load of all nodes.
     pub fn round(&mut self, operation: &Operation, mut fleet: Option<Fleet>) -> Round {
         let mut round = Round::default();
         let mut given_up = 0;
@@ -122,7 +129,8 @@ impl<'a> Scheduler<'a> {
                         continue;
                     };
                     round.progress.changed.insert(place, replaced.to.clone());
-                    // A move that has not started must still wait for a free slot.
+                    // Redirect only a move that is already copying. Any other move must wait until fewer than
+                    // `MOVES_AT_ONCE` moves are copying.
                     if state == MoveState::Copying || planted::is(Bug::PausedTargetGivenUp) {
                         round.starts.insert(place, replaced);
                     }
@@ -143,9 +151,9 @@ impl<'a> Scheduler<'a> {
         round
     }
 
-    /// The partitions of later operations, to which a move of `operation` yields if it has not started. Otherwise, two
-    /// operations with opposite moves would undo each other for ever. A decommission must empty its node, so it yields
-    /// to none.
+    /// The partitions that newer operations still have to move. `operation` drops its own waiting moves of these
+    /// partitions, because two operations with opposite moves would otherwise undo each other forever. The set is empty
+    /// for a decommission, which must empty its node.
     fn claimed_later(&self, operation: &Operation) -> BTreeSet<(&'a str, PartitionIndex)> {
         if matches!(operation.kind, OperationKind::Decommission(_)) {
             return BTreeSet::new();
@@ -164,8 +172,9 @@ impl<'a> Scheduler<'a> {
             return Standing::Unfinished;
         }
 
-        // A given-up move occupies its slot until its operation ends, because its copy resumes if the node returns. If
-        // such moves occupy all slots, no other move can start, so the operation must fail.
+        // A move whose target is lost or decommissioned counts toward `MOVES_AT_ONCE` until its operation ends, because
+        // its copy resumes if the node returns. If such moves use up that limit, no other move can start, so the
+        // operation must fail.
         let blocking = copying(self.image).into_iter().filter(|one| self.is_given_up(one)).count();
         if given_up < left.len() && blocking < MOVES_AT_ONCE {
             return Standing::Unfinished;
@@ -191,8 +200,9 @@ impl<'a> Scheduler<'a> {
         self.targets.get(&node).copied().unwrap_or(TargetState::Leaving)
     }
 
-    /// The node in the worst state among those that the move needs, unless all are ready. A move needs its targets. It
-    /// can start only if a majority of its new nodes is available, so it may need the nodes that keep a replica too.
+    /// The node that blocks the move, and its state, or `None` if no node does. Of several such nodes, returns the one
+    /// in the worst state. A move needs the nodes that gain a replica. To start, it also needs a majority of the new
+    /// replica set, so a node that only keeps its replica can block it too.
     fn obstacle(&self, one: &Move) -> Option<(TargetState, NodeId)> {
         let available = one.to.iter().filter(|node| self.state_of(**node) < TargetState::Down).count();
         let cannot_start = available <= one.to.len() / 2 && self.image.move_state(one) == MoveState::Waiting;
@@ -204,7 +214,8 @@ impl<'a> Scheduler<'a> {
         self.obstacle(one).is_some_and(|(state, _)| state.is_given_up())
     }
 
-    /// The move with other nodes in place of its given-up targets. Counts the new copies in `fleet`.
+    /// Returns the move with other nodes in place of its lost or decommissioned targets, and adds the new replicas to
+    /// the node loads in `fleet`.
     fn replace_targets(&self, fleet: &mut Fleet, one: &Move) -> Option<Move> {
         let to = balance::replace(fleet, one, |node| self.state_of(node).is_given_up());
         let to = to.filter(|to| *to != one.to)?;
@@ -219,7 +230,7 @@ fn copying(image: &Image) -> Vec<&Move> {
     left.map(|(_, one)| one).filter(|one| image.move_state(one) == MoveState::Copying).collect()
 }
 
-/// Lists the moves that were overtaken in earlier rounds or in this one.
+/// The status text that lists the operation's partitions that another command has deleted or reassigned, if any.
 fn overtaken_note(operation: &Operation, progress: &Progress) -> Option<String> {
     let mut overtaken = Vec::new();
     for (place, one) in (0_u32..).zip(&operation.moves) {

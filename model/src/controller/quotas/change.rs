@@ -20,7 +20,8 @@ pub struct QuotaChange {
 }
 
 impl QuotaChange {
-    /// Sets the named keys. `None` removes a key, and so does a negative value of one of RabbitMQ's limits.
+    /// Builds a change that sets the given quotas of `entity`. The value `None` removes a quota, and so does a negative
+    /// value for one of RabbitMQ's limits.
     ///
     /// # Errors
     /// `InvalidRequest`, with a message that names the invalid entity, key or value.
@@ -46,8 +47,8 @@ impl QuotaChange {
         Ok(Self { entity, values })
     }
 
-    /// Removes every key of the entity. Keys that `image` cannot hold yet are left out, so that the removal works
-    /// before an upgrade is finalized.
+    /// Builds a change that removes every quota of `entity`. It omits the quotas that the cluster's storage level
+    /// (`storage.version`) does not support yet, so that the removal works before an upgrade is finalized.
     ///
     /// # Errors
     /// As [`Self::new`].
@@ -58,7 +59,8 @@ impl QuotaChange {
         Ok(Self { entity, values })
     }
 
-    /// The storage level that the change needs. An older build cannot decode a newer key, even in a removal.
+    /// The storage level (`storage.version`) that the change needs. An older build cannot decode a newer key, even in a
+    /// removal.
     pub(crate) fn level(&self) -> Level {
         let of_entity = if self.entity.topic_prefix.is_some() { Level::V6 } else { Level::V5 };
         self.values.keys().map(|key| key.level()).fold(of_entity, Level::max)

@@ -6,7 +6,8 @@ use super::QuotaEntity;
 use crate::controller::topology::DEFAULT_VHOST;
 use crate::controller::{Image, Topic};
 
-/// A set of tenants, indexed so that a lookup does not scan all of them.
+/// A set of tenants, which are the virtual hosts and topic prefixes that have a disk quota. The set is indexed, so that
+/// a lookup does not scan all tenants.
 #[derive(Debug, Default)]
 pub struct DiskTenants {
     by_vhost: BTreeMap<String, QuotaEntity>,
@@ -27,7 +28,7 @@ impl DiskTenants {
         tenants
     }
 
-    /// All tenants of the cluster.
+    /// All virtual hosts and topic prefixes that have a disk quota.
     pub fn all(image: &Image) -> Self {
         Self::new(image.quotas().disk_limits().map(|(entity, _)| entity))
     }
@@ -36,12 +37,13 @@ impl DiskTenants {
         self.by_vhost.is_empty() && self.by_prefix.is_empty()
     }
 
-    /// The tenants of this set whose quotas apply to `topic`.
+    /// The virtual hosts and topic prefixes in this set whose disk quotas apply to `topic`.
     pub fn of_topic(&self, image: &Image, topic: &Topic) -> BTreeSet<&QuotaEntity> {
         if topic.is_internal() {
             return BTreeSet::new();
         }
-        // All Redis strings share one log, so they cannot be counted by prefix.
+        // All Redis strings share one log, so no prefix quota can apply to them. They count toward the default virtual
+        // host.
         if topic.is_hidden() {
             return self.by_vhost.get(DEFAULT_VHOST).into_iter().collect();
         }
@@ -51,7 +53,8 @@ impl DiskTenants {
             None => tenants.extend(self.prefixes_of(&topic.name)),
             Some(queue) => {
                 tenants.extend(self.by_vhost.get(&queue.vhost));
-                // The queue's name counts, because a name such as `shop:orders` gets a topic with a generated name.
+                // Match prefix quotas against the queue's name, because a queue such as `shop:orders` gets a topic with
+                // a generated name.
                 if queue.vhost == DEFAULT_VHOST {
                     tenants.extend(self.prefixes_of(&queue.name));
                 }

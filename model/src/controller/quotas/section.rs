@@ -1,7 +1,7 @@
 //! Reads and changes the [`Quotas`] in the image.
 //!
 //! Deleting a user or a virtual host also deletes its limits. This does not alter how older log entries apply, because
-//! the table is empty below storage level 5.
+//! the table is empty below storage level 5 (`storage.version`).
 use std::sync::Arc;
 
 use super::{QuotaChange, QuotaEntity, QuotaKey, Quotas};

@@ -14,16 +14,19 @@ pub(super) struct Placer<'a> {
     pub(super) survey: &'a Survey,
     pub(super) lost: &'a BTreeSet<NodeId>,
     pub(super) loads: Loads,
-    /// The groups that may have lost writes. See [`super::RecoveryRecord::forced`].
+    /// The Raft groups that have lost their majority, and so may have lost writes. See
+    /// [`super::RecoveryRecord::forced`].
     pub(super) forced: BTreeMap<GroupId, u64>,
-    /// The groups that an unfinished recovery has restarted empty. See [`super::RecoveryRecord::emptied`].
+    /// The Raft groups that an unfinished recovery has restarted with an empty log. See
+    /// [`super::RecoveryRecord::emptied`].
     pub(super) emptied_earlier: BTreeSet<GroupId>,
     /// Whether the recovery has changed the placement of any partition.
     pub(super) has_changes: bool,
 }
 
 impl Placer<'_> {
-    /// Raises the revision of `partition`, and places it again if necessary. Returns `None` if it is not affected.
+    /// Raises the placement revision of `partition`, and chooses new nodes for its replicas if necessary. Returns the
+    /// partition's recovery plan, or `None` if the recovery does not affect the partition.
     pub(super) fn plan(&mut self, partition: &mut Partition) -> Option<LogPlan> {
         let group = partition.group;
         let replicas = self.survey.replicas(group);
@@ -60,7 +63,8 @@ impl Placer<'_> {
         Some(LogPlan { group, outcome, source, nodes: partition.wanted().map(ReplicaId::node).collect(), discarded })
     }
 
-    /// The placement without the lost nodes, with new replicas of `revision` up to the replication factor.
+    /// The partition's placement without the lost nodes. New replicas, whose ids carry `revision`, bring it back up to
+    /// the replication factor.
     fn place(
         &mut self,
         old: &Partition,
@@ -79,7 +83,8 @@ impl Placer<'_> {
             adding.insert(ReplicaId::new(node, revision));
         }
 
-        // Cancelling the reassignment drops the added replicas, which must not include the one that has the log.
+        // Cancelling a reassignment drops the replicas in `adding`, so the replica from whose log the partition
+        // continues must not be among them.
         if let Some(first) = source.map(|source| source.id).or(replicas.first().copied()) {
             adding.remove(&first);
         }
@@ -87,7 +92,8 @@ impl Placer<'_> {
         Partition { group: old.group, revision, replicas, adding, removing, is_changing: true, is_settled: true }
     }
 
-    /// The replicas that stay, at most one per node. The target replicas come first, in their old order.
+    /// The replicas that the partition keeps in the recovery, at most one per node. Those that were not being removed
+    /// come first, in their old order.
     fn kept_replicas(&self, old: &Partition, stored: &Replicas<'_>, source: Option<&StoredReplica>) -> Vec<ReplicaId> {
         let mut by_node: BTreeMap<NodeId, ReplicaId> = BTreeMap::new();
         for node in old.nodes().into_iter().filter(|node| !self.lost.contains(node)) {
@@ -102,7 +108,8 @@ impl Placer<'_> {
             if is_source || (!replica.is_quarantined && (is_voter || is_newer_than_metadata)) {
                 by_node.insert(node, replica.id);
             } else if replica.is_quarantined && by_node.get(&node).is_some_and(|placed| *placed <= replica.id) {
-                // The reassignment would wait for this replica to catch up, and no rebuild starts during a change.
+                // Drop the damaged replica. The reassignment would wait for it to catch up, but a replica is never
+                // rebuilt during a reassignment.
                 by_node.remove(&node);
             }
         }

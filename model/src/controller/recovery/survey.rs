@@ -22,7 +22,7 @@ pub struct LogPosition {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredReplica {
     pub id: ReplicaId,
-    /// The term of the replica's vote.
+    /// The Raft term of the replica's stored vote.
     pub term: u64,
     /// The last entry, committed or not. `None` if the log is empty or cannot be read.
     pub last: Option<LogPosition>,
@@ -34,21 +34,24 @@ pub struct StoredReplica {
 /// The progress of a recovery as a node stores it, so that an interrupted recovery can be repeated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryRecord {
-    /// The token of the recovery run that last stopped this node's controller replica. It is cleared when the run
+    /// The id of the recovery run that last stopped this node's controller replica. It is cleared when the run
     /// finishes.
     pub token: Option<u64>,
     /// Whether the node's controller replica must stay closed until the recovered metadata is installed.
     pub is_frozen: bool,
-    /// The groups that may have lost writes, until the run finishes. Each has the lowest term that its new leaders can
-    /// have. A repeated run finds these groups with a majority, but must still report and reconcile them.
+    /// The Raft groups that the recovery reduces to one voter, and that may have lost writes. Each maps to the lowest
+    /// term that its new leaders can have. They are kept until the recovery finishes, because a repeated recovery finds
+    /// them with a majority, but must still report and reconcile them.
     pub forced: BTreeMap<GroupId, u64>,
-    /// The forced groups that restart with an empty log. A repeated run finds their new logs.
+    /// The Raft groups that the recovery restarts with an empty log. They are recorded because a repeated recovery
+    /// finds only their new logs.
     pub emptied: BTreeSet<GroupId>,
-    /// The groups that a survivor holds and the recovered metadata does not know. Their data is never deleted.
+    /// The Raft groups that a surviving node holds and the recovered metadata does not know. Their data is never
+    /// deleted.
     pub unknown: BTreeSet<GroupId>,
 }
 
-/// One node's part of a survey.
+/// What one surviving node reports for a recovery, including the replicas on its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSurvey {
     /// The nodes that may be running, judging by their heartbeats.
@@ -81,8 +84,9 @@ impl Survey {
         self.replicas(GroupId::CONTROLLER).most_up_to_date().map(|replica| replica.id.node())
     }
 
-    /// The registered nodes that are not `named` as lost. A named node also survives if it has joined with an empty
-    /// directory since a recovery removed its id, and is running: that recovery can then still be repeated.
+    /// The nodes that survive the recovery: the registered nodes that are not `named` as lost. A named node also
+    /// survives if an earlier recovery removed its id, and it has since joined with an empty directory and is running.
+    /// This lets the operator repeat that recovery with the same node ids.
     pub fn survivors(&self, image: &Image, named: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let is_replacement = |node: &Node| {
             node.incarnation > INCARNATIONS_SKIPPED && self.0.values().any(|other| other.heard.contains(&node.id))
@@ -95,7 +99,8 @@ impl Survey {
         Replicas(self.0.values().filter_map(|node| node.replicas.get(&group)).collect())
     }
 
-    /// The groups that unfinished runs have forced or were about to force, each with its lowest term.
+    /// The Raft groups that unfinished recoveries have reduced to one voter, or were about to. Each maps to the lowest
+    /// term that its new leaders can have.
     pub(super) fn forced_earlier(&self) -> BTreeMap<GroupId, u64> {
         let mut forced = BTreeMap::new();
         for (&group, &term) in self.0.values().flat_map(|node| &node.record.forced) {
@@ -105,12 +110,13 @@ impl Survey {
         forced
     }
 
-    /// The groups that unfinished runs have restarted with an empty log.
+    /// The Raft groups that unfinished recoveries have restarted with an empty log.
     pub(super) fn emptied_earlier(&self) -> BTreeSet<GroupId> {
         self.0.values().flat_map(|node| &node.record.emptied).copied().collect()
     }
 
-    /// The groups on the surviving disks that are newer than `image`, or that an earlier recovery has kept.
+    /// The Raft groups on the surviving disks that were created after `image`, or that an earlier recovery has recorded
+    /// as unknown to the metadata.
     pub(super) fn unknown(&self, image: &Image) -> BTreeSet<GroupId> {
         let mut unknown = BTreeSet::new();
         for node in self.0.values() {
@@ -126,8 +132,8 @@ impl<'a> Replicas<'a> {
         self.0.iter().copied().filter(|replica| replica.last.is_some())
     }
 
-    /// The best replica that can win an election among the survivors. The group has a majority if there is one, and
-    /// Raft then guarantees that this replica holds every committed entry.
+    /// The most up-to-date replica that can win an election among the survivors. If such a replica exists, its group
+    /// still has a majority, and Raft guarantees that the replica holds every committed entry.
     ///
     /// Each candidate counts votes by its own membership. The newest membership alone would not do: it can be an
     /// uncommitted one, which survivors with an older membership overrule by themselves.
@@ -143,7 +149,8 @@ impl<'a> Replicas<'a> {
         !candidate.is_quarantined && candidate.has_voter(candidate.id) && candidate.voters.iter().all(is_majority)
     }
 
-    /// The replica with the highest last term and index. A quarantined replica counts only if no other has a log.
+    /// The replica with the highest last term and index. A damaged (quarantined) replica counts only if no other
+    /// replica has a log.
     pub(super) fn most_up_to_date(&self) -> Option<&'a StoredReplica> {
         self.with_log().max_by_key(|replica| replica.rank())
     }
@@ -156,7 +163,8 @@ impl<'a> Replicas<'a> {
         self.most_up_to_date()
     }
 
-    /// The nodes whose damaged replicas may hold entries that `source` lacks.
+    /// The nodes whose damaged replicas may hold entries that are missing in `source`, the replica from which the
+    /// partition continues.
     pub(super) fn damaged_ahead_of(&self, source: Option<&StoredReplica>) -> Vec<NodeId> {
         let continued = source.and_then(|source| source.last);
         let damaged = self.0.iter().filter(|replica| replica.is_quarantined);
@@ -164,7 +172,8 @@ impl<'a> Replicas<'a> {
         ahead.map(|replica| replica.id.node()).collect()
     }
 
-    /// A term far above that of every survivor.
+    /// The Raft term in which a group without a majority continues. It is far above the term of every surviving
+    /// replica.
     pub(super) fn forced_term(&self) -> u64 {
         self.0.iter().map(|replica| replica.term).max().unwrap_or(0) + TERMS_SKIPPED
     }

@@ -39,7 +39,7 @@ pub struct Acl {
 #[derive(Clone, Copy, Debug)]
 pub struct Asker<'a> {
     pub user: &'a str,
-    /// With `None`, only the ACLs for the host `*` match.
+    /// The client's IP address. If it is `None`, only the ACLs for the host `*` match.
     pub address: Option<IpAddr>,
 }
 

@@ -37,7 +37,8 @@ pub enum SecurityChange {
     /// Invalidates the user's current logins by giving the user a new id.
     Disconnect(String),
     MakeStrict,
-    /// Adds an ACL of the kind `Vhost`, which applies to the streams of that virtual host. Requires storage level 5.
+    /// Adds an ACL of the kind `Vhost`, which applies to the streams of that virtual host. Requires storage level 5
+    /// (`storage.version`).
     AddStreamsAcl(Acl),
 }
 
@@ -51,15 +52,16 @@ pub struct UserChange {
     pub tags: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub password: Option<Password>,
-    /// Requires storage level 6.
+    /// The change to the token binding, which selects the OAuth tokens that authenticate as the user. Requires storage
+    /// level 6 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub binding: Update<TokenBinding>,
-    /// Requires storage level 6.
+    /// The change to the user's nkey, the public key for NATS logins. Requires storage level 6 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub nkey: Update<Nkey>,
 }
 
-/// A change of an optional field.
+/// Whether a change keeps, sets or removes an optional field of a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Update<T> {
     #[default]
@@ -69,7 +71,8 @@ pub enum Update<T> {
 }
 
 impl<T: PartialEq> Update<T> {
-    /// Applies the update. Returns whether an existing value was removed or replaced with a different one.
+    /// Keeps, sets or removes the value in `field`. Returns whether an existing value was removed or replaced with a
+    /// different one.
     fn apply_to(self, field: &mut Option<T>) -> bool {
         let previous = match self {
             Self::Keep => None,
@@ -135,7 +138,7 @@ impl fmt::Display for SecurityChange {
 }
 
 impl Security {
-    /// Applies one change.
+    /// Applies one change to the security state.
     ///
     /// # Errors
     /// The change is rejected, and nothing has changed.
@@ -203,7 +206,8 @@ impl Security {
         let has_lost_binding = binding.apply_to(&mut user.binding);
         let has_lost_nkey = nkey.apply_to(&mut user.nkey);
 
-        // A new id invalidates the logins that may rest on the removed token binding or nkey.
+        // Give the user a new id, which invalidates the current logins. They may have used the OAuth token binding or
+        // the NATS nkey that was just removed or replaced.
         if has_lost_binding || has_lost_nkey {
             user.id = self.changes + 1;
         }
@@ -254,7 +258,8 @@ impl Security {
     }
 
     fn set_keys(&mut self, name: String, algorithm: Algorithm, keys: ScramKeys) -> Result<(), Error> {
-        // If the existing keys all derive from one password, drop them all, so that the old password stops working.
+        // If the user's existing SCRAM keys all derive from one password, drop them all, so that the old password stops
+        // working.
         let others = self.users.get(&name).map(|user| &user.password).filter(|password| !password.is_one);
         let mut scram = others.map(|password| password.scram.clone()).unwrap_or_default();
         scram.insert(algorithm, keys);

@@ -13,7 +13,7 @@ use crate::named::is_default;
 pub struct GrantPlace {
     pub user: String,
     pub vhost: String,
-    /// Set in a topic permission, whose expressions are for the routing keys of this exchange.
+    /// The exchange of a RabbitMQ topic permission, whose expressions match routing keys. `None` in an ordinary grant.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exchange: Option<String>,
 }

@@ -71,7 +71,7 @@ words! {
         TransactionalId = "transactional-id", Some(5);
         DelegationToken = "delegation-token", Some(6);
         User = "user", Some(7);
-        /// In an ACL: the streams of the virtual host, with their cursors.
+        /// A virtual host. An ACL on it covers the streams of that virtual host and their consumer groups (cursors).
         Vhost = "vhost", None;
         Queue = "queue", None;
         Exchange = "exchange", None;

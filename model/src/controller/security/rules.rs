@@ -19,7 +19,7 @@ pub struct Rules {
     acls: Vec<Arc<Acl>>,
     #[serde(default, skip_serializing_if = "is_default")]
     grants: Vec<Arc<Grant>>,
-    /// The stored size of both lists.
+    /// The stored size of all ACLs and grants, in bytes.
     bytes: usize,
 }
 
@@ -36,7 +36,7 @@ impl Rules {
         self.bytes
     }
 
-    /// The ACL that decides: a deny if one applies, or else an allow.
+    /// The ACL that decides a request: a matching deny if there is one, or else a matching allow.
     pub fn deciding(&self, asker: Asker<'_>, operation: Operation, kind: Kind, name: &str) -> Option<&Arc<Acl>> {
         acl::deciding(&self.acls, asker, operation, kind, name)
     }
@@ -113,7 +113,8 @@ impl Rules {
         freed > 0
     }
 
-    /// Checks the limits for a list that will have `count` entries, and records `bytes` as the size of both lists.
+    /// Checks that `count` ACLs or grants, and a total size of `bytes`, are within the limits. If so, records `bytes`
+    /// as the size of all ACLs and grants.
     fn resize(&mut self, count: usize, bytes: usize) -> Result<(), Error> {
         if count > RULES_MAX || bytes > RULES_BYTES_MAX {
             let most = RULES_BYTES_MAX >> 20;

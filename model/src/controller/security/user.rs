@@ -14,15 +14,17 @@ pub struct User {
     /// A login is valid only while the user keeps this id. The id is the number of the security change that created or
     /// disconnected the user, or that revoked a token binding or an nkey.
     pub id: u64,
-    /// RabbitMQ's tags and `operator`, in the order given. Unknown tags are stored, but have no effect.
+    /// The user's tags, in the order given: RabbitMQ's tags, and Flotilla's `operator`. Unknown tags are stored, but
+    /// have no effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub password: Password,
-    /// Requires storage level 6.
+    /// Selects the OAuth tokens that authenticate as this user. Requires storage level 6 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub binding: Option<TokenBinding>,
-    /// Requires storage level 6.
+    /// The public key with which a NATS client authenticates as this user. Requires storage level 6
+    /// (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub nkey: Option<Nkey>,
 }
@@ -30,10 +32,11 @@ pub struct User {
 /// Selects the OAuth tokens that authenticate as a user. No two users have the same binding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenBinding {
-    /// The issuer's URL. A configured name is not used, because reassigning it would hand the user to another issuer.
+    /// The URL of the token issuer. The binding does not use the issuer's name from the config, because reassigning
+    /// that name would hand the user to another issuer.
     pub issuer: String,
     pub claim: String,
-    /// The value of the claim.
+    /// The value that the token's claim named `claim` must have.
     pub subject: String,
 }
 
@@ -48,15 +51,15 @@ pub struct Nkey {
 /// What a user may do on the admin port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// May use RabbitMQ's management API.
+    /// The user may use RabbitMQ's management API.
     Management,
-    /// May use RabbitMQ's management API, and set policies through it.
+    /// The user may use RabbitMQ's management API, and set policies through it.
     Policymaker,
-    /// May see all resources and their statistics.
+    /// The user may see all resources and their statistics.
     Viewer,
-    /// May do everything except change the security settings.
+    /// The user may do everything except change the security settings.
     Operator,
-    /// May do everything, including changes to the security settings.
+    /// The user may do everything, including changes to the security settings.
     Admin,
 }
 
@@ -142,7 +145,7 @@ impl Algorithm {
     }
 }
 
-/// The keys of RFC 5802, in base64.
+/// A user's SCRAM credential (RFC 5802), with the salt and the keys in base64.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramKeys {
     pub iterations: u32,

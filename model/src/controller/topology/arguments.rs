@@ -60,7 +60,7 @@ impl Overflow {
 /// The queue arguments that have an effect, in parsed form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arguments {
-    /// `x-message-ttl`.
+    /// `x-message-ttl`: a message expires after this long in the queue.
     pub message_ttl_ms: Option<i64>,
     /// `x-expires`: the queue is deleted after this long without use.
     pub expires_ms: Option<i64>,
@@ -68,15 +68,16 @@ pub struct Arguments {
     pub max_length: Option<i64>,
     /// `x-max-length-bytes`: the maximum total size of the ready messages.
     pub max_length_bytes: Option<i64>,
-    /// `x-overflow`.
+    /// `x-overflow`: what the queue does with a new message when it is full.
     pub overflow: Overflow,
-    /// `x-dead-letter-exchange`.
+    /// `x-dead-letter-exchange`: the exchange that gets the queue's dead letters.
     pub dead_letter_exchange: Option<String>,
-    /// `x-dead-letter-routing-key`.
+    /// `x-dead-letter-routing-key`: replaces the routing key of a dead-lettered message.
     pub dead_letter_routing_key: Option<String>,
-    /// `x-max-priority`: higher priorities count as this one. See [`super::QueueSpec::priority_max`].
+    /// `x-max-priority`: a message with a higher priority is treated as having this one. See
+    /// [`super::QueueSpec::priority_max`].
     pub max_priority: Option<u8>,
-    /// `x-single-active-consumer`.
+    /// `x-single-active-consumer`: the queue delivers to only one consumer at a time.
     pub single_active_consumer: bool,
     /// `x-queue-type`, as given: `classic`, `quorum` or `stream`.
     pub queue_type: Option<String>,
@@ -122,7 +123,7 @@ impl Arguments {
                 "x-dead-letter-routing-key" => read.dead_letter_routing_key = Some(text(name, value)?.to_owned()),
                 "x-max-priority" => read.max_priority = Some(number(name, value, 0, 255)? as u8),
                 "x-single-active-consumer" => read.single_active_consumer = truth(name, value)?,
-                // RabbitMQ exports this word for a queue without a type.
+                // RabbitMQ's exported definitions give the type `undefined` to a queue that has none.
                 "x-queue-type" if value.as_text() == Some("undefined") => {}
                 "x-queue-type" => {
                     let types = ["classic", "quorum", "stream"].map(|kind| (kind, kind));
@@ -135,7 +136,7 @@ impl Arguments {
                 "x-dedup-window" => read.dedup_ms = Some(number(name, value, 1, QUEUE_MS_MAX)?),
                 "x-delayed-retry-min" => retry_min = Some(number(name, value, 0, QUEUE_MS_MAX)?),
                 "x-delayed-retry-max" => retry_max = Some(number(name, value, 0, QUEUE_MS_MAX)?),
-                // Only validate the value here. `TypedRetry` reads it from the declared arguments.
+                // The retry type is only validated here, because `TypedRetry` reads it from the declared arguments.
                 "x-delayed-retry-type" => _ = one_of(name, value, &RETRY_TYPES)?,
                 other => unknown.push(other),
             }

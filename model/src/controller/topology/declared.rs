@@ -1,7 +1,7 @@
 //! Keeps the arguments of queues and exchanges, and the definitions of policies, exactly as clients sent them.
 //!
-//! The types of storage level 1 cannot gain a stored field, so their encoding skips the field `declared`. From level 3
-//! on, separate command variants carry the value, and a snapshot stores it in [`Declared`].
+//! The types of storage level 1 (`storage.version`) cannot gain a stored field, so their encoding skips the field
+//! `declared`. From level 3 on, separate command variants carry the value, and a snapshot stores it in [`Declared`].
 //!
 //! Invariant: a repeated declaration may differ in the arguments that have no effect.
 
@@ -36,7 +36,8 @@ impl Declared {
         Self(all)
     }
 
-    /// Fills the skipped fields of virtual hosts that were decoded from a snapshot.
+    /// Restores the field `declared`, which the encoding skips, in the queues, exchanges and policies that were decoded
+    /// from a snapshot.
     pub(in crate::controller) fn fill(&self, vhosts: &mut [VhostSnapshot]) {
         for vhost in vhosts {
             let Some(kept) = self.0.get(&vhost.name) else { continue };
@@ -54,7 +55,8 @@ impl Declared {
 }
 
 impl TopologyChange {
-    /// Converts the change to its variant of storage level 3, whose encoding includes the declared arguments.
+    /// Converts the change to its variant of storage level 3 (`storage.version`), whose encoding includes the declared
+    /// arguments.
     #[must_use]
     pub fn at_level3(self) -> Self {
         match self {
@@ -97,7 +99,8 @@ impl TopologyChange {
         }
     }
 
-    /// Converts the change to the variant that a cluster of storage level 4 uses.
+    /// Converts the change to the variant for storage level 4 (`storage.version`), at which a policy's delivery limit
+    /// does not apply to classic queues.
     #[must_use]
     pub fn at_level4(self) -> Self {
         match self.at_level3() {
@@ -108,7 +111,8 @@ impl TopologyChange {
         }
     }
 
-    /// Converts the change to the variant that a cluster of storage level 6 uses.
+    /// Converts the change to the variant for storage level 6 (`storage.version`), at which a virtual host can have
+    /// more policies.
     #[must_use]
     pub fn at_level6(self) -> Self {
         match self.at_level3() {
@@ -121,7 +125,8 @@ impl TopologyChange {
 }
 
 impl QueueSpec {
-    /// The arguments as declared. For a queue declared below storage level 3, only those that have an effect are known.
+    /// The arguments as declared. For a queue declared below storage level 3 (`storage.version`), only those that have
+    /// an effect are known.
     pub fn as_declared(&self) -> Args {
         let known = || self.arguments.named().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         self.declared.clone().unwrap_or_else(known)
@@ -129,14 +134,16 @@ impl QueueSpec {
 }
 
 impl ExchangeSpec {
-    /// The arguments as declared. For an exchange declared below storage level 3, only those with an effect are known.
+    /// The arguments as declared. For an exchange declared below storage level 3 (`storage.version`), only those with
+    /// an effect are known.
     pub fn as_declared(&self) -> Args {
         self.declared.clone().unwrap_or_else(|| self.named())
     }
 }
 
 impl Policy {
-    /// The definition as it was set. For a policy set below storage level 3, only the keys with an effect are known.
+    /// The definition as it was set. For a policy set below storage level 3 (`storage.version`), only the keys with an
+    /// effect are known.
     pub fn as_declared(&self) -> Args {
         self.declared.clone().unwrap_or_else(|| self.definition.definition())
     }

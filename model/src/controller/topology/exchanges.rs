@@ -110,7 +110,7 @@ impl Vhost {
         self.exchange(&binding.source).is_some_and(|source| source.bindings.has(binding))
     }
 
-    /// Returns whether the binding was added; false if it exists or its source does not.
+    /// Adds a binding. Returns false if the binding already exists or its source exchange does not.
     pub(super) fn bind(&mut self, binding: &Binding) -> bool {
         if self.has_binding(binding) {
             return false;

@@ -47,7 +47,7 @@ impl LogKind {
         }
     }
 
-    /// Whether the key of a record is its subject.
+    /// Whether a log of this kind stores each message's NATS subject as the record's key.
     pub fn has_subjects(self) -> bool {
         match self {
             Self::Topic | Self::Queue | Self::RabbitStream | Self::RedisStream | Self::RedisStrings => false,
@@ -65,7 +65,7 @@ impl LogKind {
     }
 }
 
-/// The name of the kind in a sentence.
+/// Formats the kind of log for use in a sentence, such as an error message.
 impl fmt::Display for LogKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {

@@ -18,40 +18,42 @@ pub enum LogOperation {
     /// AddPartitionsToTxn, and Produce with a transactional batch. A stream that controls its topic assigns ids and
     /// enforces its limits when it appends, so a record that is later aborted could evict a confirmed one.
     KafkaTransaction,
-    /// XTRIM, XDEL, and XADD with MAXLEN or MINID.
+    /// Trimming the log with Redis's XTRIM, XDEL, or XADD with MAXLEN or MINID.
     RedisTrim,
-    /// XSETID, and XADD with a chosen id.
+    /// Choosing message ids with Redis's XSETID, or with XADD and an explicit id.
     RedisSetId,
-    /// DEL and UNLINK.
+    /// Deleting the log with Redis's DEL or UNLINK.
     RedisDelete,
-    /// EXPIRE and PERSIST, which set or clear the expiry time of the whole log.
+    /// Setting or clearing the expiry time of the whole log with Redis's EXPIRE or PERSIST.
     RedisExpire,
-    /// FLUSHALL and FLUSHDB delete the log.
+    /// Deleting the log with Redis's FLUSHALL or FLUSHDB.
     RedisFlush,
     /// A Redis command that creates or changes a group whose name belongs to a JetStream consumer or a share group.
     RedisUseConsumer,
-    /// queue.delete, also through the management API.
+    /// Deleting the log with AMQP's `queue.delete`, or through RabbitMQ's management API.
     AmqpDelete,
-    /// basic.consume without `x-stream-offset`, by a connection that has declared the name as an ordinary queue.
+    /// AMQP's `basic.consume` without `x-stream-offset`, by a connection that has declared the log as an ordinary
+    /// queue.
     AmqpConsumeAsQueue,
     /// A NATS request that updates, purges or deletes a stream, or deletes a message.
     NatsChange,
-    /// The highest-priority matching policy takes effect, where its `apply-to` is `queues`.
+    /// Applying the log's highest-priority matching policy, if that policy's `apply-to` is `queues`.
     PolicyForQueues,
-    /// The highest-priority matching policy takes effect, where its `apply-to` is `all` or the queue's type.
+    /// Applying the log's highest-priority matching policy, if that policy's `apply-to` is `all` or the queue's type.
     PolicyForAll,
 }
 
-/// A cell of the table: whether the operation takes effect.
+/// Whether an operation is allowed on one kind of log: always, never, or under a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Yes,
     No,
-    /// Allowed only if the topic was created for the stream. The records of an older topic have other consumers too.
+    /// The operation is allowed only if the topic was created for the stream. The records of a topic that existed
+    /// before the stream have other consumers too.
     OwnTopic,
-    /// Allowed only if the stream uses a topic that existed before it.
+    /// The operation is allowed only if the stream uses a topic that existed before the stream.
     Shared,
-    /// Allowed unless a NATS client has sealed the stream.
+    /// The operation is allowed unless a NATS client has sealed the stream.
     Unsealed,
 }
 

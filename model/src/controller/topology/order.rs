@@ -52,7 +52,8 @@ impl Image {
     /// Checks the order that a declaration asks for. A queue may always be declared again with the value that it has.
     ///
     /// # Errors
-    /// The value is wrong or does not fit the other arguments, or the cluster is below storage level 4.
+    /// The value is wrong or does not fit the other arguments, or the cluster is below storage level 4
+    /// (`storage.version`).
     pub fn check_order(&self, vhost: &str, change: &TopologyChange) -> Result<(), TopologyError> {
         let Some(new) = change.new_queue() else { return Ok(()) };
         let Some((value, vhost)) = new.spec.order_argument().zip(self.topology.vhost(vhost)) else { return Ok(()) };

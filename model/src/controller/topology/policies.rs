@@ -17,7 +17,7 @@ use crate::controller::Image;
 use crate::exchange::Args;
 use crate::limits;
 
-/// The keys that cannot change while a queue exists.
+/// The queue arguments that a policy may not set, because they cannot change while a queue exists.
 const FIXED: [&str; 4] = ["max-priority", "ordered-by", "single-active-consumer", "queue-type"];
 
 /// The only policy key that applies to exchanges.
@@ -55,14 +55,14 @@ const WITHOUT_EFFECT: [&str; 24] = [
 /// What a policy applies to. Add new variants only at the end, because the stored format uses a variant's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppliesTo {
-    /// Queues and exchanges.
+    /// The policy applies to queues and exchanges.
     All,
-    /// RabbitMQ's queues of every type, including streams.
+    /// The policy applies to RabbitMQ's queues of every type, including streams.
     Queues,
     Classic,
     Quorum,
     Streams,
-    /// Exchanges. Storage level 3.
+    /// The policy applies only to exchanges. Requires storage level 3 (`storage.version`).
     Exchanges,
 }
 
@@ -102,7 +102,8 @@ pub struct Policy {
     /// Of the matching policies, the one with the highest priority applies. In a tie the first by name wins.
     pub priority: i32,
     pub definition: Arguments,
-    /// The definition as it was set, including keys without effect. `None` if the policy was set below storage level 3.
+    /// The definition as it was set, including keys without effect. `None` if the policy was set below storage level 3
+    /// (`storage.version`).
     #[serde(skip)]
     pub declared: Option<Args>,
 }
@@ -114,8 +115,8 @@ impl Policy {
             return false;
         }
 
-        // A queue without a type is classic, as in RabbitMQ. A policy that was set below storage level 3 treats such a
-        // queue as a quorum queue, until the policy is set again.
+        // A queue without a type is classic, as in RabbitMQ. A policy that was set below storage level 3
+        // (`storage.version`) treats such a queue as a quorum queue, until the policy is set again.
         let untyped = if self.declared.is_some() { "classic" } else { "quorum" };
         let kind = spec.arguments.queue_type.as_deref().unwrap_or(untyped);
         match self.applies_to {
@@ -127,8 +128,9 @@ impl Policy {
         }
     }
 
-    /// Whether the result of [`Policy::takes`] for this queue changes if the policy is set again at storage level 3 or
-    /// higher.
+    /// Whether setting the policy again would change whether it applies to this queue. A policy from below storage
+    /// level 3 (`storage.version`) treats a queue without a type as a quorum queue, and a newer policy treats it as
+    /// classic.
     pub fn changes_if_set_again(&self, spec: &QueueSpec) -> bool {
         let is_by_type = matches!(self.applies_to, AppliesTo::Classic | AppliesTo::Quorum);
         is_by_type && self.declared.is_none() && spec.arguments.queue_type.is_none()

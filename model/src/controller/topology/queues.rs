@@ -45,8 +45,9 @@ impl QueueSpec {
         if self.has_quorum_priorities() { QUORUM_PRIORITY_DEFAULT } else { 0 }
     }
 
-    /// Whether the queue has the implicit priorities of a quorum queue. A queue declared below storage level 3 does
-    /// not, because its log does not record priorities. Neither does a queue that is ordered by key.
+    /// Whether the queue has the implicit priorities of a quorum queue. A queue declared below storage level 3
+    /// (`storage.version`) does not, because its log does not record priorities. Neither does a queue that is ordered
+    /// by key.
     fn has_quorum_priorities(&self) -> bool {
         let is_quorum = self.arguments.queue_type.as_deref() == Some("quorum");
         is_quorum && self.arguments.max_priority.is_none() && self.declared.is_some() && self.ordered_by().is_none()
@@ -70,7 +71,8 @@ impl QueueSpec {
         let has = self.arguments.named();
         let wants = wanted.arguments.named();
         let differs = |arg: &&&'static str| match (has.get(*arg), wants.get(*arg)) {
-            // Definitions exported from RabbitMQ include a queue type, which applications often omit.
+            // A queue type that only one of the two declarations names is no conflict. Definitions exported from
+            // RabbitMQ include the type, but applications often omit it.
             (None, _) | (_, None) if **arg == "x-queue-type" => false,
             (has, wants) => has != wants,
         };
@@ -82,7 +84,8 @@ impl QueueSpec {
 }
 
 impl Vhost {
-    /// The nodes whose connections have exclusive queues here, each with the boot id of its process.
+    /// The nodes whose connections own exclusive queues in this virtual host, each with the boot id that identifies the
+    /// node's process.
     pub fn owning_processes(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.exclusive.sets().keys().copied()
     }

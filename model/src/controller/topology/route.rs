@@ -12,8 +12,8 @@ use crate::planted::{self, Bug};
 pub struct Route {
     /// The queues that get the message at once, without duplicates and ordered by name.
     pub queues: Vec<Arc<Queue>>,
-    /// The queues behind an exchange that delays the message, without duplicates. A queue in both lists gets the
-    /// message twice.
+    /// The queues that get the message after a delay, because they are behind a delayed-message exchange. The list has
+    /// no duplicates. A queue that is also in `queues` gets the message twice.
     pub late: Vec<Arc<Queue>>,
 }
 
@@ -23,9 +23,9 @@ pub struct Route {
 pub struct NoExchange;
 
 impl Vhost {
-    /// The queues that get a message. The empty name is the default exchange, which routes by queue name. An unmatched
-    /// message goes to the alternate exchange, declared or else from `by_policy`. Each exchange is visited once, and
-    /// once more behind a delay, so cycles end.
+    /// Finds the queues that get a message published to `exchange`. The empty name is the default exchange, which
+    /// routes by queue name. An unmatched message goes to the declared alternate exchange, or else to the one that
+    /// `by_policy` returns. To end cycles, each exchange is visited at most once without a delay and once with one.
     pub fn route(
         &self,
         exchange: &str,

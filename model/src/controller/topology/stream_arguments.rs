@@ -76,8 +76,9 @@ pub(super) fn check_stream(vhost: &str, new: &NewQueue, declared: &Args) -> Resu
 }
 
 impl Policy {
-    /// Whether the policy has no key that is meant for queues. Such a policy may limit a queue's size by rejecting or
-    /// dead-lettering messages, whereas the same limit would make a stream delete them.
+    /// Whether the policy can apply to streams, because it has no key that is meant for queues. A policy for queues may
+    /// limit their size by rejecting or dead-lettering messages, whereas the same limit would make a stream delete
+    /// messages.
     pub(super) fn suits_streams(&self) -> bool {
         let is_for_queues =
             |key: &str| QUEUE_KEYS.contains(&key) || QUEUE_PREFIXES.iter().any(|prefix| key.starts_with(prefix));

@@ -28,7 +28,7 @@ use crate::ids::{PartitionIndex, TopicId};
 pub const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("message.timestamp.type", "LogAppendTime"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
-/// The value of `x-queue-type`.
+/// The value of `x-queue-type` that declares a stream.
 const TYPE: &str = "stream";
 
 /// Sets whether declaring a new queue of the type `stream` creates a stream or an ordinary queue.
@@ -45,7 +45,8 @@ pub enum Origin {
     /// A plain partition that is read as a stream. This value is never stored: see [`Queue::of_partition`].
     Partition,
     Nats,
-    /// The log of Redis strings, which only [`TopologyChange::PutStrings`] creates. Requires storage level 5.
+    /// The log of Redis strings, which only [`TopologyChange::PutStrings`] creates. Requires storage level 5
+    /// (`storage.version`).
     RedisStrings,
 }
 
@@ -137,7 +138,8 @@ impl StreamCatalog<'_> {
         match change {
             TopologyChange::DeclareQueueAs(mut queue, mut declared) if self.means_stream(vhost, &queue) => {
                 check_stream(vhost, &queue, &declared)?;
-                // An export must name the type, also after the virtual host's default has changed.
+                // Store the queue type explicitly, so that exported definitions name it even after the virtual host's
+                // default type has changed.
                 declared.insert("x-queue-type".to_owned(), ArgValue::text(TYPE));
                 queue.spec.arguments.queue_type = Some(TYPE.to_owned());
                 let origin = Origin::Amqp;
@@ -186,7 +188,7 @@ pub(super) fn declare_stream(
     queues::declare_queue(image, vhost, NewQueue { spec, ..queue }, terms)
 }
 
-/// Records a new stream in the sections, or removes a deleted one. Does nothing for an ordinary queue.
+/// Adds a new stream to `Sections::streams`, or removes a deleted one. Does nothing for an ordinary queue.
 pub(super) fn note_stream(image: &mut Image, queue: &Queue, exists: bool) {
     let Some(origin) = queue.spec.stream else { return };
     let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);

@@ -26,7 +26,8 @@ pub struct PutStrings {
     pub limits: StreamLimits,
     /// The configs of a new topic.
     pub configs: Configs,
-    /// The topic id and the limits version of the log that the new log replaces. The old log must be sealed.
+    /// If the new log of Redis strings replaces an old one, the old log's topic id and the version of its limits. The
+    /// old log must be sealed against writes.
     pub replaces: Option<(TopicId, u64)>,
 }
 

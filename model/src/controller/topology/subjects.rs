@@ -105,7 +105,7 @@ impl<'a> StreamCatalog<'a> {
         queues.filter_map(move |queue| Some((queue, self.subject_stream(queue)?)))
     }
 
-    /// Another stream that listens to one of the subjects of `put`.
+    /// Finds another stream with a subject that overlaps those of the stream that `put` creates or updates.
     pub fn overlapping(self, vhost: &str, put: &PutStream) -> Option<&'a Arc<Queue>> {
         let is_wanted = |known: &String| put.stream.subjects.iter().any(|wanted| subject::overlap(known, wanted));
         let mut others = self.subject_streams(vhost).filter(|(queue, _)| queue.name != put.name);

@@ -15,7 +15,7 @@ use crate::controller::{Image, quotas, security};
 use crate::limits;
 use crate::size::stored;
 
-/// The metadata that an operator sets on a virtual host. Kept from storage level 3 on.
+/// The metadata that an operator sets on a virtual host. Kept from storage level 3 (`storage.version`) on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VhostMetadata {
     pub description: String,
