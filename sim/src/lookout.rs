@@ -116,7 +116,7 @@ impl Lookout {
             self.look_joined(at, view, history);
             self.look_compacted(view, history);
             Self::look_compressed(view, history);
-            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()) {
                 let mark = group.mark();
                 self.sleeps(view.node, &group, &mark, views, history);
                 if mark.is_leader {
@@ -222,7 +222,8 @@ impl Lookout {
         if old.is_some_and(|view| view.state == State::Paused) {
             history.count("paused leader replaced");
         }
-        let rafts = old.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().rafts());
+        let rafts =
+            old.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().raft_groups());
         if rafts.filter(|raft| raft.id() == group).any(|raft| raft.mark().is_leader) {
             history.count("leader replaced that does not know it");
         }
@@ -269,7 +270,7 @@ impl Lookout {
         let unready = views.iter().any(|view| view.handles.is_some() && !view.is_ready());
         let mut kept: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();
         for handles in views.iter().filter_map(|view| view.handles.as_ref()) {
-            for group in handles.cluster.replicas().rafts() {
+            for group in handles.cluster.replicas().raft_groups() {
                 let metrics = group.metrics();
                 learner |= !metrics.status.learners.is_empty();
                 joint |= metrics.voter_sets.len() > 1;

@@ -152,7 +152,7 @@ impl Probe {
             self.next_round = at + ROUND;
         }
         for view in views {
-            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()) {
                 for violation in self.see(at, round && view.state == State::Up, view.node, &group, disks, views) {
                     history.violate(at, violation);
                 }
@@ -183,7 +183,7 @@ impl Probe {
         let runs = |node: u32| views.iter().any(|view| view.node == node && view.state == State::Up);
         let mut groups: BTreeMap<GroupId, Vec<Sleeper>> = BTreeMap::new();
         for view in views.iter().filter(|view| view.state == State::Up) {
-            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()) {
                 let observation = self.observations.get_mut(&(view.node, group.id())).expect("the round has seen it");
                 let asleep = observation.mark.asleep;
                 let gone = asleep.map(|(leader, _)| leader.node().0).filter(|leader| !runs(*leader));
@@ -288,7 +288,7 @@ impl Probe {
         }
 
         for view in views.iter().filter(|view| view.state == State::Up && !self.damaged.contains(&view.node)) {
-            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()) {
                 let digest = group.coordinator(|machine| crc32c::crc32c(format!("{machine:?}").as_bytes()));
                 let Some(digest) = digest else { continue };
                 let applied = *group.applied().borrow();
@@ -329,7 +329,7 @@ impl Probe {
             groups.insert(group, Replicas { placed, running: BTreeMap::new(), due });
         }
         for view in views.iter().filter(|view| well(&view.node)) {
-            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()) {
                 let is_new = |since: &BTreeSet<u32>| !since.contains(&view.node);
                 if settled.placed.get(&group.id()).is_some_and(is_new) {
                     continue;
@@ -511,7 +511,7 @@ fn look_bounded(at: Duration, views: &[View], history: &mut History) {
 
 /// Whether a node leads the controller and has applied all that was ever committed.
 fn knows_everything(handles: &NodeHandles) -> bool {
-    handles.cluster.replicas().rafts().iter().any(|group| group.id() == GroupId::CONTROLLER && group.knows_end())
+    handles.cluster.replicas().raft_groups().iter().any(|group| group.id() == GroupId::CONTROLLER && group.knows_end())
 }
 
 /// Records the final state of the topics that admins worked on, as one last operation on each.
@@ -533,8 +533,10 @@ fn describe_topics(at: Duration, views: &[View], history: &mut History) {
 /// Each group as its leader with the newest term sees it.
 fn led(views: &[View]) -> BTreeMap<GroupId, Led> {
     let mut led: BTreeMap<GroupId, Led> = BTreeMap::new();
-    for group in
-        views.iter().filter_map(|view| view.handles.as_ref()).flat_map(|handles| handles.cluster.replicas().rafts())
+    for group in views
+        .iter()
+        .filter_map(|view| view.handles.as_ref())
+        .flat_map(|handles| handles.cluster.replicas().raft_groups())
     {
         let mark = group.mark();
         if mark.is_leader && led.get(&group.id()).is_none_or(|known| known.term < mark.term) {
@@ -555,8 +557,10 @@ fn placed(views: &[View]) -> BTreeMap<GroupId, BTreeSet<u32>> {
     let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
     let mut placed: BTreeMap<GroupId, BTreeSet<u32>> =
         partitions.map(|partition| (partition.group, partition.nodes().iter().map(|node| node.0).collect())).collect();
-    let controllers =
-        views.iter().filter_map(|view| view.handles.as_ref()).flat_map(|handles| handles.cluster.replicas().rafts());
+    let controllers = views
+        .iter()
+        .filter_map(|view| view.handles.as_ref())
+        .flat_map(|handles| handles.cluster.replicas().raft_groups());
     let members = controllers
         .filter(|group| group.id() == GroupId::CONTROLLER)
         .max_by_key(|group| group.mark().committed)

@@ -389,8 +389,8 @@ impl World {
     fn end_raft(&mut self, node: u32, nth: u32) -> bool {
         let Some(wanted) = self.group(nth) else { return false };
         let handles = self.views().into_iter().find(|view| view.node == node).and_then(|view| view.handles);
-        let raft =
-            handles.and_then(|handles| handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == wanted));
+        let raft = handles
+            .and_then(|handles| handles.cluster.replicas().raft_groups().into_iter().find(|raft| raft.id() == wanted));
         raft.is_some_and(|raft| self.machine(node).spawn(async move { raft.halt().await }))
     }
 
@@ -400,7 +400,9 @@ impl World {
         let leads = |raft: &raft::Group| Some(raft.id()) == wanted && raft.status_now().is_leader;
         let leaders = self.views().into_iter().filter(|view| view.state == State::Up && view.node != to);
         let leader = leaders
-            .filter_map(|view| Some((view.node, view.handles?.cluster.replicas().rafts().into_iter().find(leads)?)))
+            .filter_map(|view| {
+                Some((view.node, view.handles?.cluster.replicas().raft_groups().into_iter().find(leads)?))
+            })
             .next();
         leader.is_some_and(|(node, raft)| {
             self.machine(node).spawn(async move {

@@ -57,7 +57,7 @@ pub use membership::{Nodes, bootstrap};
 pub use metadata::features::{FeatureChange, FeatureReport};
 pub use metadata::news::{NEWS_TIMEOUT, await_news};
 pub use metadata::two_replicas::{RAISE_REPLICAS, some_topics, two_replicas_warning};
-pub use metadata::{Metadata, outcome};
+pub use metadata::{Metadata, MetadataChangeError, outcome, random_topic_id};
 pub use node_base::router::{NodeFault, Verdict, Verdicts};
 pub use node_base::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 pub use node_base::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
@@ -68,10 +68,8 @@ pub use reports::*;
 pub use security::{
     ClusterSecurity, Decision, MissingPermission, Secured, SecurityError, SecuritySwitch, SwitchChange,
 };
-pub use settings::{
-    ClusterSettings, ConfigIntake, MetadataChangeError, Setting, SettingChanged, SettingsChange, unknown_setting,
-};
-pub use topics::{Topics, random_topic_id};
+pub use settings::{ClusterSettings, ConfigIntake, Setting, SettingChanged, SettingsChange, unknown_setting};
+pub use topics::Topics;
 pub use verdict::{Judge, Outage, OutageWatch, is_withdrawn};
 
 /// This node's handle on the cluster; cheap to clone.

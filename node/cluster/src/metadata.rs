@@ -12,6 +12,7 @@
 //! This file also assigns producer ids. `features` manages feature levels, `mutation_rate` enforces Kafka's quota on
 //! partition changes, and `two_replicas` handles topics with a replication factor of two. `outcome` unpacks the
 //! controller's replies, and `news` lets a request wait for recent changes to reach this node.
+mod error;
 pub(crate) mod features;
 mod mutation_rate;
 pub(crate) mod news;
@@ -30,7 +31,7 @@ use model::controller::topology::TopologyChange;
 use model::controller::{self, AllocateProducerIds, Command, Image, Operate, Outcome, Placing, Terms, Wanted};
 use model::machine::Reply;
 use model::tally::Tally;
-use model::{GroupId, NodeId, limits};
+use model::{GroupId, NodeId, TopicId, limits};
 use node_base::config::log_targets::METADATA as LOG_TARGET;
 use node_base::forwarding::{LEADER_REPLACED, unless_replaced};
 use node_base::peer::link::Failure;
@@ -43,6 +44,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::Cluster;
 use crate::access::{Access, IdempotentWrite, Permit, Run};
+
+pub use error::MetadataChangeError;
 
 /// The time limit of a metadata change, including retries and the election of a controller leader.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -309,4 +312,12 @@ fn may_repeat(command: &Command, image: &Image) -> bool {
         | Command::Migrate(_)
         | Command::Place { .. } => false,
     }
+}
+
+/// Returns a random version 4 UUID as a topic id. The version bits ensure that it is never zero.
+pub fn random_topic_id() -> TopicId {
+    let mut bytes: [u8; 16] = rand::random();
+    bytes[6] = (bytes[6] & 0x0f) | 0x40;
+    bytes[8] = (bytes[8] & 0x3f) | 0x80;
+    TopicId(bytes)
 }

@@ -93,7 +93,7 @@ impl LocalReplicas {
 
     /// Returns this node's Raft groups, starting with the controller, for observers such as the simulation.
     #[doc(hidden)]
-    pub fn rafts(&self) -> Vec<raft::Group> {
+    pub fn raft_groups(&self) -> Vec<raft::Group> {
         let partitions = self.base.router.locals();
         self.base.router.controller().into_iter().chain(partitions.iter().map(|local| local.raft().clone())).collect()
     }

@@ -18,13 +18,13 @@ use model::controller::{
     Source,
 };
 use model::{NodeId, config};
-use node_base::{Base, Error};
+use node_base::Base;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::Metadata;
-use crate::access::{Access, Caller, Forbidden, Run};
+use crate::access::{Access, Caller, Run};
 use crate::metadata::outcome;
+use crate::{Metadata, MetadataChangeError};
 pub use intake::{ConfigIntake, unknown_setting};
 
 /// One setting of the cluster.
@@ -76,18 +76,6 @@ pub struct SettingChanged {
     pub before: Option<String>,
     /// The value after the change. Null if the key was unset.
     pub after: Option<String>,
-}
-
-/// Why a change of settings, features or topics failed.
-#[derive(Debug, thiserror::Error)]
-pub enum MetadataChangeError {
-    /// The request is invalid, or the controller has rejected it.
-    #[error(transparent)]
-    Refused(#[from] controller::Error),
-    #[error("the controller did not respond: {0}")]
-    Controller(#[from] Error),
-    #[error(transparent)]
-    Forbidden(#[from] Forbidden),
 }
 
 /// Lists and changes the cluster's settings and quotas.

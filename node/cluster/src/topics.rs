@@ -22,8 +22,6 @@ use crate::access::{Access, Caller, Run};
 use crate::metadata::outcome;
 use crate::{ClusterSettings, Metadata, MetadataChangeError};
 
-pub use auto_create::random_topic_id;
-
 /// Creates and deletes topics.
 #[derive(Clone)]
 pub struct Topics {

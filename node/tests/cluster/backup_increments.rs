@@ -89,7 +89,7 @@ impl Memory {
 
 /// The space of each replica of `group`.
 fn spaces(nodes: &[&NodeHandles], group: GroupId) -> Vec<raft::Space> {
-    let replicas = nodes.iter().flat_map(|handles| handles.cluster.replicas().rafts());
+    let replicas = nodes.iter().flat_map(|handles| handles.cluster.replicas().raft_groups());
     replicas.filter(|replica| replica.id() == group).filter_map(|replica| replica.space()).collect()
 }
 
@@ -141,7 +141,7 @@ async fn a_copy_gets_what_is_new_through_a_purge_and_an_outage_and_rejects_anoth
 
     // The survivor must have applied all that the sink holds of the controller.
     sink.copy(all[0]).await.unwrap();
-    let controller = || all[0].cluster.replicas().rafts().remove(0).applied();
+    let controller = || all[0].cluster.replicas().raft_groups().remove(0).applied();
     eventually("node 1 follows", || *controller().borrow() >= sink.held[&GroupId::CONTROLLER].index).await;
     for node in nodes.split_off(1) {
         node.stop().await;

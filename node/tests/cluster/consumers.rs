@@ -214,8 +214,13 @@ async fn a_kafka_group_loses_what_retention_deletes_until_its_offsets_move() {
     assert!(!metrics().await.contains(series), "a purge is not a loss");
 
     // Retention proposes this entry.
-    let log =
-        handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == topic.partitions[0].group).unwrap();
+    let log = handles
+        .cluster
+        .replicas()
+        .raft_groups()
+        .into_iter()
+        .find(|raft| raft.id() == topic.partitions[0].group)
+        .unwrap();
     assert!(log.propose(vec![Payload::log_start(0, 3)]).await[0].is_ok());
     v1.until("/v1/consumers", |rows| column(rows, "/lost") == json!([1])).await;
     let health = v1.until("/v1/health", |it| column(&it["findings"], "/kind") == json!(["lost_messages"])).await;

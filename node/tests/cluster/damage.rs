@@ -95,7 +95,8 @@ impl Fixture {
             append(&self.all(), self.partition, &value(offset)).await;
         }
         for handles in self.all() {
-            let raft = handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == self.group).unwrap();
+            let raft =
+                handles.cluster.replicas().raft_groups().into_iter().find(|raft| raft.id() == self.group).unwrap();
             eventually("the records are applied", || raft.partition(|log| log.next_offset()) == Some(RECORDS)).await;
             let applied = *raft.applied().borrow();
             let disk = &self.world.disks[&handles.node_id().0];

@@ -159,7 +159,7 @@ async fn shards_that_differ_are_named_and_kept() {
     let (_, index) = odd.image().shard_of("g").unwrap();
     assert_eq!(odd.cluster.digests().differences()[0].name, format!("__consumer_offsets-{index}"));
 
-    let replica = odd.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == shard).unwrap();
+    let replica = odd.cluster.replicas().raft_groups().into_iter().find(|raft| raft.id() == shard).unwrap();
     let offset = replica.coordinator(|shard| shard.group("g").unwrap().offsets.values().next().cloned());
     assert_eq!(offset.flatten().unwrap().metadata, "marked-1", "node 3 keeps what it has");
 }

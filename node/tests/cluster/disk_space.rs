@@ -62,7 +62,7 @@ async fn a_copy_waits_for_space_can_be_cancelled_and_continues_when_space_is_fre
     operating(&handles.cluster).steer(id, OperationState::Cancelled).await.unwrap();
     eventually("the move is reverted", || !handles.image().is_used(NodeId(4))).await;
     eventually("the replica is dropped", || {
-        fourth.handles().cluster.replicas().rafts().iter().all(|raft| raft.id() != group)
+        fourth.handles().cluster.replicas().raft_groups().iter().all(|raft| raft.id() != group)
     })
     .await;
 

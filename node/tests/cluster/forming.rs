@@ -234,7 +234,7 @@ async fn a_node_that_lost_its_disk_gets_new_replicas_of_all_it_had() {
     };
     eventually("the change is finished", || brokers.iter().all(|handles| !placed(handles).is_changing)).await;
     let group = placed(brokers[0]).group;
-    let mut members: Vec<_> = brokers.iter().flat_map(|handles| handles.cluster.replicas().rafts()).collect();
+    let mut members: Vec<_> = brokers.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()).collect();
     members.retain(|raft| raft.replica().node().0 == 3);
     assert_eq!(members.len(), 2, "the controller's and the partition's");
     assert!(members.iter().all(|raft| raft.replica().revision() == 2));

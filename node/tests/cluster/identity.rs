@@ -117,7 +117,7 @@ async fn a_node_catches_up_after_all_voters_were_replaced() {
         world.disks[&node].wipe();
         nodes.push(world.start(node).await);
         ready(nodes[2].handles()).await;
-        let controller = nodes[2].handles().cluster.replicas().rafts().remove(0);
+        let controller = nodes[2].handles().cluster.replicas().raft_groups().remove(0);
         // A joint configuration still needs two of the old voters.
         let has_replaced = || controller.metrics().voter_sets.iter().all(|set| set.contains(&controller.replica()));
         eventually("the new replica has replaced the old one", has_replaced).await;

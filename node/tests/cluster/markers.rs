@@ -26,7 +26,7 @@ pub fn in_transaction(partition: PartitionRef, sequence: i32, begin: Option<Begi
 
 /// The node's replica of the cluster's only partition.
 fn replica(handles: &NodeHandles) -> Option<raft::Group> {
-    handles.cluster.replicas().rafts().into_iter().find(|group| group.partition(|_| ()).is_some())
+    handles.cluster.replicas().raft_groups().into_iter().find(|group| group.partition(|_| ()).is_some())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -78,8 +78,11 @@ async fn a_partition_moves_grows_and_shrinks_with_all_it_holds() {
         finished(&brokers, partition).await;
         assert_eq!(nodes_of(brokers[0], partition), to, "from {first:?}");
         eventually("only those run it, and they agree", || {
-            let rafts: Vec<_> =
-                brokers.iter().flat_map(|b| b.cluster.replicas().rafts()).filter(|raft| raft.id() == group).collect();
+            let rafts: Vec<_> = brokers
+                .iter()
+                .flat_map(|b| b.cluster.replicas().raft_groups())
+                .filter(|raft| raft.id() == group)
+                .collect();
             rafts.len() == replicas && rafts.iter().all(|raft| raft.status_now().voters.len() == replicas)
         })
         .await;
@@ -158,7 +161,7 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     let fifth = world.start(5).await;
     ready(fifth.handles()).await;
     eventually("the rest is swept up", || world.disks[&5].durable_last(group).is_none()).await;
-    assert!(fifth.handles().cluster.replicas().rafts().iter().all(|raft| raft.id() != group));
+    assert!(fifth.handles().cluster.replicas().raft_groups().iter().all(|raft| raft.id() != group));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -188,7 +191,7 @@ async fn the_next_leader_continues_a_move_and_deleting_the_topic_ends_a_move() {
     let delete = model::controller::DeleteTopics { topics: vec![model::controller::TopicRef::Name("moved".into())] };
     all[0].cluster.metadata().control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
     eventually("nobody has it any more", || {
-        everybody.iter().all(|handles| handles.cluster.replicas().rafts().iter().all(|raft| raft.id() != group))
+        everybody.iter().all(|handles| handles.cluster.replicas().raft_groups().iter().all(|raft| raft.id() != group))
             && world.disks.values().all(|disk| disk.durable_last(group).is_none())
     })
     .await;

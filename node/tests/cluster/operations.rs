@@ -172,7 +172,7 @@ async fn a_node_is_emptied_if_its_replicas_have_another_place() {
     finished(handles, id).await;
     assert_eq!((replicas(handles, 2), handles.image().duty(NodeId(2))), (0, Some(Duty::Leaving)));
     eventually("another votes in its place", || {
-        let voters = handles.cluster.replicas().rafts()[0].status_now().voters;
+        let voters = handles.cluster.replicas().raft_groups()[0].status_now().voters;
         voters.len() == 3 && voters.iter().all(|voter| voter.node() != NodeId(2))
     })
     .await;
@@ -304,7 +304,7 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_dire
     let gone = |handles: &NodeHandles| !handles.image().nodes.contains_key(&NodeId(4));
     eventually("all have forgotten it", || nodes.iter().all(|node| gone(node.handles()))).await;
     let member = |handles: &NodeHandles| {
-        let status = handles.cluster.replicas().rafts()[0].status_now();
+        let status = handles.cluster.replicas().raft_groups()[0].status_now();
         status.voters.iter().chain(&status.learners).any(|replica| replica.node() == NodeId(4))
     };
     eventually("the controller's group has, too", || !member(&handles)).await;

@@ -65,7 +65,7 @@ async fn a_replica_that_differs_is_named_until_the_others_can_replace_it() {
     assert_eq!(read_all(&others, partition).await.len(), 7);
     ready(odd.handles()).await;
     eventually("none is left", || odd.handles().cluster.replicas().count_quarantined() == 0).await;
-    let raft = odd.handles().cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group).unwrap();
+    let raft = odd.handles().cluster.replicas().raft_groups().into_iter().find(|raft| raft.id() == group).unwrap();
     assert_eq!(raft.replica().revision(), 2);
     eventually("it votes again", || raft.status_now().voters.contains(&raft.replica())).await;
 }

@@ -41,7 +41,7 @@ const RECOVER: &str = "POST /v1/cluster/recover";
 const TRANSACTION: &str = "till";
 
 fn replica(handles: &NodeHandles, group: GroupId) -> Option<raft::Group> {
-    handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group)
+    handles.cluster.replicas().raft_groups().into_iter().find(|raft| raft.id() == group)
 }
 
 /// The index and the placement of the shard that coordinates a group or a transactional id.
@@ -176,10 +176,8 @@ async fn two_of_five_are_lost_and_the_controller_keeps_its_majority() {
     assert_eq!(column(&plan["logs"], "/topic"), json!(["forced", "intact"]));
     assert_eq!(column(&plan["logs"], "/may_have_lost_writes"), json!([true, false]));
     assert_eq!(plan["logs"][0]["source"], 3);
-    assert!(
-        scene.all(|handles| handles.image().nodes.len() == 5
-            && handles.cluster.replicas().rafts()[0].id() == GroupId::CONTROLLER)
-    );
+    assert!(scene.all(|handles| handles.image().nodes.len() == 5
+        && handles.cluster.replicas().raft_groups()[0].id() == GroupId::CONTROLLER));
 
     let report = scene.recover(1, json!({ "lost": [4, 5] })).await;
     assert_eq!(column(&report["logs"], "/outcome"), json!(["forced", "intact"]));
@@ -323,10 +321,8 @@ async fn a_queue_without_a_survivor_restarts_empty_only_if_that_is_allowed() {
     let survivor = *scene.nodes.keys().next().unwrap();
     let v1 = scene.v1(survivor).await;
     v1.rejects(409, RECOVER, &json!({ "lost": lost }), "a replica of jobs-0: add --allow-empty").await;
-    assert!(
-        scene.all(|handles| handles.image().nodes.len() == 4
-            && handles.cluster.replicas().rafts()[0].id() == GroupId::CONTROLLER)
-    );
+    assert!(scene.all(|handles| handles.image().nodes.len() == 4
+        && handles.cluster.replicas().raft_groups()[0].id() == GroupId::CONTROLLER));
 
     let report = scene.recover(survivor, json!({ "lost": lost, "allow_empty": true })).await;
     assert_eq!((&report["logs"][0]["queue"], &report["logs"][0]["outcome"]), (&json!("jobs"), &json!("empty")));
@@ -459,7 +455,7 @@ async fn an_offset_beyond_the_end_is_moved_back_and_a_forgotten_transaction_is_a
     let has_member = |shard: &CoordinatorMachine| shard.group("g").is_some_and(|group| group.kind.state() != "Empty");
     let survivor = scene.nodes[&1].handles().clone();
     let knows_member =
-        || survivor.cluster.replicas().rafts().iter().any(|raft| raft.coordinator(has_member) == Some(true));
+        || survivor.cluster.replicas().raft_groups().iter().any(|raft| raft.coordinator(has_member) == Some(true));
     eventually("the survivor knows the group's member", knows_member).await;
 
     let mut end = None;

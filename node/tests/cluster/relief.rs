@@ -24,7 +24,7 @@ async fn one_old_message_is_kept_without_the_log_behind_it() {
     let new = NewTopic { partitions: 1, replication: 1, configs, ..NewTopic::named("queue", random_topic_id()) };
     let partition = topic_as(&[handles], new).await[0];
     let group = handles.image().topic_by_id(partition.topic).unwrap().partitions[0].group;
-    let raft = handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group).unwrap();
+    let raft = handles.cluster.replicas().raft_groups().into_iter().find(|raft| raft.id() == group).unwrap();
     let open = CursorCommand::Open { cursor: 0, config: Config::default() };
     let ask = |command| {
         let body = codec::encode(&Batch(vec![command]));

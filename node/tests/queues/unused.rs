@@ -33,7 +33,7 @@ async fn declare_once(handles: &NodeHandles, spec: QueueSpec) -> Arc<Queue> {
 }
 
 fn replica(node: &Node, group: GroupId) -> Option<raft::Group> {
-    node.handles().cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group)
+    node.handles().cluster.replicas().raft_groups().into_iter().find(|raft| raft.id() == group)
 }
 
 /// The replica applies no entry until the result is dropped.

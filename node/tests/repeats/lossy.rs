@@ -97,7 +97,7 @@ impl LossyCluster {
                 .handles()
                 .cluster
                 .replicas()
-                .rafts()
+                .raft_groups()
                 .into_iter()
                 .find(|raft| raft.id() == group && raft.knows_end())?;
             Some((index, raft))

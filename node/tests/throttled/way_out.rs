@@ -228,7 +228,7 @@ async fn deletions_pass_a_full_disk_and_free_every_log() {
         assert!(!kind.write(&node, RECORDS).await, "{kind:?}");
         kind.delete(&node, RECORDS / 4 * 3).await;
     }
-    for raft in node.handles().cluster.replicas().rafts() {
+    for raft in node.handles().cluster.replicas().raft_groups() {
         let is_freed = || raft.space().is_none_or(|space| space.bytes < LOG_BYTES / 3 * 2);
         until(&format!("the purge of group {}", raft.id()), async || is_freed().then_some(())).await;
     }

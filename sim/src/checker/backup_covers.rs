@@ -25,7 +25,8 @@ impl BackupCovers {
         }
         self.next = at + EVERY;
         let mut groups: BTreeMap<GroupId, Vec<Progress>> = BTreeMap::new();
-        for group in views.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().rafts())
+        for group in
+            views.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().raft_groups())
         {
             groups.entry(group.id()).or_default().extend(Progress::of(&group));
         }

@@ -79,7 +79,8 @@ impl BackupRestores {
     /// Notes what the cluster holds when a backup begins.
     pub fn begin(views: &[View], disks: &Disks, log: &CommittedStays) -> Self {
         let mut groups = BTreeMap::new();
-        for group in views.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().rafts())
+        for group in
+            views.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().raft_groups())
         {
             let nothing = Expected { kind: group.kind(), acknowledged: 0, synced: BTreeMap::new() };
             let expected = groups.entry(group.id()).or_insert(nothing);

@@ -24,7 +24,7 @@ impl ClockOutvoted {
         for view in views {
             let Some(handles) = &view.handles else { continue };
             let reading = read(at, view, handles);
-            let mut led = if reading.is_off() { handles.cluster.replicas().rafts() } else { Vec::new() };
+            let mut led = if reading.is_off() { handles.cluster.replicas().raft_groups() } else { Vec::new() };
             led.retain(|raft| raft.id().is_partition() && raft.knows_end());
             clocks.note(at, reading, !led.is_empty());
             // An only voter leads even when its node is alone, and no other clock can correct it.

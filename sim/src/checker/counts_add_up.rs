@@ -25,7 +25,7 @@ impl CountsAddUp {
         }
         self.next = at + EVERY;
         for view in views {
-            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()) {
                 if let Some(words) = group.partition(miscounted).flatten() {
                     history
                         .violate(at, format!("S22 CountsAddUp: group {} on node {}: {words}", group.id(), view.node));

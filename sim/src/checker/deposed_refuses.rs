@@ -61,7 +61,7 @@ impl DeposedRefuses {
 fn leaders_by_group(views: &[View]) -> BTreeMap<GroupId, BTreeMap<u64, (&View, Group)>> {
     let mut groups: BTreeMap<GroupId, BTreeMap<u64, _>> = BTreeMap::new();
     for view in views {
-        for raft in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
+        for raft in view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()) {
             let mark = raft.mark();
             if mark.is_leader {
                 groups.entry(raft.id()).or_default().insert(mark.term, (view, raft));

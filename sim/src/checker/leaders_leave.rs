@@ -6,7 +6,7 @@ use crate::cluster::View;
 pub fn check(views: &[View], faulty: &[u32]) -> Vec<String> {
     let mut violations = Vec::new();
     for view in views.iter().filter(|view| !faulty.contains(&view.node)) {
-        for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
+        for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()) {
             if let Some(leader) = group.mark().leader.map(|leader| leader.node().0)
                 && faulty.contains(&leader)
             {

@@ -24,7 +24,7 @@ impl ReadyCaughtUp {
     pub fn check(&self, views: &[View]) -> Vec<String> {
         let node = self.node;
         let handles = views.iter().filter(|view| view.node == node).flat_map(|view| &view.handles);
-        let replicas: Vec<Group> = handles.flat_map(|handles| handles.cluster.replicas().rafts()).collect();
+        let replicas: Vec<Group> = handles.flat_map(|handles| handles.cluster.replicas().raft_groups()).collect();
 
         let mut violations = Vec::new();
         for leader in leaders(views) {
@@ -45,6 +45,7 @@ impl ReadyCaughtUp {
 }
 
 fn leaders(views: &[View]) -> impl Iterator<Item = Group> {
-    let replicas = views.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().rafts());
+    let replicas =
+        views.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().raft_groups());
     replicas.filter(|replica| replica.mark().is_leader)
 }

@@ -64,7 +64,7 @@ impl ReadyServes {
 }
 
 fn can_serve(view: &View, views: &[View], network: &Network) -> bool {
-    let mut rafts = view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts());
+    let mut rafts = view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups());
     let Some(controller) = rafts.find(|raft| raft.id() == GroupId::CONTROLLER) else { return false };
     majority(&controller.status_now().voters, |voter| {
         let other = voter.node().0;

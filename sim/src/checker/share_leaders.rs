@@ -30,7 +30,7 @@ impl ShareLeaders {
                 self.logs = topic.partitions.iter().map(|partition| partition.group).collect();
             }
 
-            for raft in handles.cluster.replicas().rafts() {
+            for raft in handles.cluster.replicas().raft_groups() {
                 let Some(index) = self.logs.iter().position(|group| *group == raft.id()) else { continue };
                 if !raft.knows_end() {
                     continue;

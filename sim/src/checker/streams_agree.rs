@@ -27,7 +27,7 @@ impl StreamsAgree {
         }
         self.next = at + EVERY;
         for view in views {
-            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().raft_groups()) {
                 if let Some(words) = group.partition(|machine| self.compare(group.id(), machine)).flatten() {
                     history
                         .violate(at, format!("S6 StreamsAgree: group {} on node {}: {words}", group.id(), view.node));

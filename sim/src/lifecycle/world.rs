@@ -208,7 +208,7 @@ impl World {
 
     /// The Raft replicas of the host's process, with the same restriction as [`Self::handles`].
     pub fn replicas(&self, host: u32) -> Vec<raft::Group> {
-        self.handles(host).map(|handles| handles.cluster.replicas().rafts()).unwrap_or_default()
+        self.handles(host).map(|handles| handles.cluster.replicas().raft_groups()).unwrap_or_default()
     }
 
     /// The hosts with their directories, except for impostors.

@@ -263,7 +263,7 @@ impl LastingRun {
             .views()
             .into_iter()
             .filter_map(|view| view.handles)
-            .flat_map(|handles| handles.cluster.replicas().rafts())
+            .flat_map(|handles| handles.cluster.replicas().raft_groups())
             .collect()
     }
 
@@ -346,7 +346,7 @@ fn describe(handles: &NodeHandles) -> String {
     let mut lines = vec![format!("{:?}, {ready}", handles.verdicts().own())];
 
     let image = handles.image();
-    for replica in handles.cluster.replicas().rafts() {
+    for replica in handles.cluster.replicas().raft_groups() {
         let name = image.partition_of_group(replica.id()).map_or("controller", |(topic, _)| topic.name.as_str());
         let metrics = replica.metrics();
         let voters: Vec<u32> = metrics.status.voters.iter().map(|voter| voter.node().0).collect();

@@ -126,7 +126,12 @@ fn move_leader(world: &mut World, group: GroupId, node: u32) -> Result<(), Strin
     let nth = (0..u32::MAX).find(|nth| world.group(*nth) == Some(group)).expect("the image has the group");
     let handles = world.machine(node).view().handles.expect("a ready node runs");
     for _ in 0..TRANSFER_ATTEMPTS {
-        if handles.cluster.replicas().rafts().into_iter().any(|raft| raft.id() == group && raft.status_now().is_leader)
+        if handles
+            .cluster
+            .replicas()
+            .raft_groups()
+            .into_iter()
+            .any(|raft| raft.id() == group && raft.status_now().is_leader)
         {
             return Ok(());
         }

@@ -101,7 +101,7 @@ impl Backups {
         let expires = Instant::now() + limit.min(PAUSE_MAX);
         let mut paused = Paused::default();
         let mut cuts = BTreeMap::new();
-        let running = self.cluster.replicas().rafts();
+        let running = self.cluster.replicas().raft_groups();
         for group in &running {
             let (mut cut, pause) = timeout_at(expires, Cut::take(group)).await.map_err(|_| BackupError::TooSlow)?;
             paused.pauses.push(pause);
@@ -156,7 +156,7 @@ impl Backups {
             Some((backup.paused.take()?, backup.has_secrets))
         });
         let (Paused { pauses, mut report, image, controller }, has_secrets) = paused.ok_or(BackupError::TooSlow)?;
-        for group in self.cluster.replicas().rafts() {
+        for group in self.cluster.replicas().raft_groups() {
             if let Some(replica) = report.replicas.get_mut(&group.id()) {
                 replica.progress.note_term(group.status_now().term);
             }

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::TopicId;
 use model::controller::quotas::QUOTA_UNIT;
 use model::controller::security::Resource;
 use model::controller::{Code, Command, CreateTopics, Error, NewTopic, Outcome};
@@ -18,8 +17,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Topics;
-use crate::AutoCreation;
 use crate::access::{Caller, Create, Meter, Permit, Rate, Throttle};
+use crate::{AutoCreation, random_topic_id};
 
 /// The maximum number of topic names that wait to be sent to the controller.
 const WAITING_MAX: usize = 1024;
@@ -170,14 +169,6 @@ impl Topics {
         };
         self.pending.settle(refused);
     }
-}
-
-/// Returns a random version 4 UUID as a topic id. The version bits ensure that it is never zero.
-pub fn random_topic_id() -> TopicId {
-    let mut bytes: [u8; 16] = rand::random();
-    bytes[6] = (bytes[6] & 0x0f) | 0x40;
-    bytes[8] = (bytes[8] & 0x3f) | 0x80;
-    TopicId(bytes)
 }
 
 #[cfg(test)]

@@ -1,0 +1,16 @@
+//! The error of an operator's request to change topics, settings, quotas or features.
+use model::controller;
+
+use crate::access::Forbidden;
+
+/// Why a change of settings, features or topics failed.
+#[derive(Debug, thiserror::Error)]
+pub enum MetadataChangeError {
+    /// The request is invalid, or the controller has rejected it.
+    #[error(transparent)]
+    Refused(#[from] controller::Error),
+    #[error("the controller did not respond: {0}")]
+    Controller(#[from] node_base::Error),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+}
