@@ -40,7 +40,7 @@ pub enum TransferError {
     NotNeeded(NodeId),
     #[error("there is currently no leader")]
     Leaderless,
-    /// The target node has no replica that can become the leader at the moment.
+    /// The node that should become the leader is down or unhealthy, or has no in-sync replica of the partition.
     #[error("node {node} cannot become the leader: {why}")]
     Ineligible { node: NodeId, why: &'static str },
     /// The current leader rejected the transfer request or did not respond.
@@ -62,8 +62,8 @@ impl ClusterAdmin {
         self.transfer_waiting(partition, to, Instant::now() + NEWS_TIMEOUT).await
     }
 
-    /// Transfers a partition's leadership like [`Self::transfer`], but waits only until `deadline` for the transfer to
-    /// become possible. A request for several partitions passes the same deadline for all of them.
+    /// Transfers a partition's leadership to `to`, or to its preferred leader. If the partition has no leader or the
+    /// target is not in sync yet, waits for that until `deadline`, which several transfers can share.
     ///
     /// # Errors
     /// See [`TransferError`].
@@ -97,7 +97,8 @@ impl ClusterAdmin {
     }
 }
 
-/// Transfers the leadership of Raft groups.
+/// Moves the leadership of partitions and of the controller between nodes, both on an operator's request and
+/// automatically, for example back to a partition's preferred leader.
 #[derive(Clone)]
 pub struct Leaders {
     base: Arc<Base>,
@@ -148,8 +149,8 @@ impl Leaders {
         }
     }
 
-    /// Returns the group's current leader if the replica on `to` can take over, and otherwise an error that says why it
-    /// cannot.
+    /// Returns the Raft group's current leader, provided that node `to` could replace it: `to` must be another node
+    /// that is alive, has not failed and is in sync.
     fn leader_to_replace(&self, group: GroupId, to: NodeId) -> Result<NodeId, TransferError> {
         let leader = self.base.router.leader(group).node.ok_or(TransferError::Leaderless)?;
         if leader == to {

@@ -1,16 +1,16 @@
 //! Runs long administrative operations: rebalances, partition moves, drains and decommissions (ADR 008).
 //!
 //! Copying replicas can take hours, and must survive the failure of any node. An operation is therefore planned once
-//! (`planner`, `drain`) and stored in the controller with its list of moves. The controller's leader advances all open
-//! operations several times per second. `model`'s `Scheduler` decides which moves start, wait or are skipped. Starting
-//! a move only changes the partition's target replicas in the metadata; the partition's leader then changes the Raft
+//! (`planner`, `drain`) and stored in the controller with its list of *moves*, each of which reassigns one partition.
+//! Several times per second, the controller's leader decides which moves start, wait or are skipped. Starting a move
+//! only changes the partition's target replicas in the metadata; the partition's leader then changes the Raft
 //! membership (`reassignments`). When a move is complete, the preferred leader takes over the partition.
 //!
 //! Progress is stored in the controller too, so a new controller leader resumes the operation. A step that fails is
 //! retried in the next round. If an operation is cancelled or fails, the moves that are still copying are reverted.
 //!
-//! While no operation is open, the controller's leader adds replicas to coordinator shards that were created when the
-//! cluster had fewer nodes.
+//! While no operation is running or paused, the controller's leader adds replicas to internal topics, such as
+//! `__consumer_offsets`, that were created when the cluster had too few nodes.
 mod drain;
 mod planner;
 mod reassignments;
@@ -42,20 +42,23 @@ pub use drain::DrainPlan;
 pub use planner::Planner;
 pub use reassignments::Reassignments;
 
-/// How often the controller's leader advances the open rebalances, moves, drains and decommissions.
+/// How often the controller's leader checks each running rebalance, partition move, drain and decommission, to start
+/// further reassignments and record the progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a partition's leader may take to report how much of the log a new replica has copied.
 const ANSWER: Duration = Duration::from_millis(500);
 /// How long a node may send no heartbeats before the replica moves to that node are abandoned.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(60 * limits::TARGET_TIMEOUT_MINUTES);
-/// The delay before the controller's leader tries again to add replicas to the coordinator shards (the partitions of
-/// `__consumer_offsets`) after they fit on no disk. Each attempt asks all nodes for their replica sizes.
+/// The delay before the controller's leader tries again to add missing replicas to internal topics such as
+/// `__consumer_offsets`, after no disk had room for them. Each attempt asks all nodes for their replica sizes.
 const WIDEN_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The advice for an operator whose plan does not fit on the disks.
+/// Ends the error message when the replicas that a rebalance, move or decommission would create do not fit on the
+/// disks.
 const FREE_SPACE: &str = "Add disk space or a node, delete topics or shorten their retention, and then try again. \
                           The reserve is 1.25 times storage.disk_free_bytes_min.";
 
-/// Why an operation could not be started or changed.
+/// Why an operator's request to rebalance the cluster, move a partition, or drain, decommission or remove a node
+/// failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum OperationError {
     /// Stopping the node would leave the listed partitions without a majority of in-sync replicas.
@@ -67,16 +70,17 @@ pub enum OperationError {
          undrain` for one of them, or add `--force` to leave such leaders where they are"
     )]
     Stranded(String),
-    /// A decommission finds no other node for the listed replicas.
+    /// The node cannot be decommissioned, because no other node can take the listed replicas.
     #[error("{} replica(s) cannot be moved to another node. {}", .0.len(), advice_for_stays(.0))]
     NoPlace(Vec<Stay>),
-    /// The replicas that the operation would create do not fit on the listed disks.
+    /// The listed nodes have too little disk space for the replicas that would be copied to them.
     #[error("the plan does not fit: {}. {}", list_shortages(.0), FREE_SPACE)]
     NoSpace(Vec<Shortage>),
-    /// The node cannot be removed. Each string describes one way in which it is still in use.
+    /// The node cannot be removed from the cluster yet. Each string gives one reason, such as "the node holds 3
+    /// replica(s)".
     #[error("node {0} cannot be removed yet: first run `flotilla node decommission {0} --watch`, then stop the node")]
     InUse(NodeId, Vec<String>),
-    /// The request is invalid, or the controller has rejected it.
+    /// The request is invalid or conflicts with the cluster's metadata, for example because it names an unknown node.
     #[error(transparent)]
     Refused(#[from] controller::Error),
     /// The controller could not be reached in time.
@@ -84,7 +88,8 @@ pub enum OperationError {
     Controller(#[from] Error),
 }
 
-/// Returns advice for the operator about partitions that would lose their majority.
+/// Tells the operator what to do when a drain is rejected because partitions would lose their majority without the
+/// node.
 fn advice_for_risks(risks: &[Risk]) -> String {
     let mut ways = Vec::new();
     if risks.iter().any(|risk| !risk.is_unavoidable) {
@@ -100,7 +105,7 @@ fn advice_for_risks(risks: &[Risk]) -> String {
     ways.join(" ")
 }
 
-/// Returns advice for the operator about replicas that cannot be moved off their node.
+/// Tells the operator what to do when a decommission is rejected because some replicas have no other node to go to.
 fn advice_for_stays(stays: &[Stay]) -> String {
     let way = |stay: &Stay| match stay.why {
         Why::NoNode(_) if has_shard_replication(&stay.topic) => {
@@ -124,7 +129,6 @@ fn list_shortages(shortages: &[Shortage]) -> String {
     Vec::from_iter(shortages.iter().map(Shortage::to_string)).join("; ")
 }
 
-/// Fails with `NoSpace` if a plan leaves any disk short of space.
 pub(super) fn require_space(shortages: Vec<Shortage>) -> Result<(), OperationError> {
     if shortages.is_empty() { Ok(()) } else { Err(OperationError::NoSpace(shortages)) }
 }
@@ -153,8 +157,9 @@ pub async fn check_added_replicas(cluster: &Cluster, changes: &[ReplicaChange]) 
 }
 
 impl ClusterAdmin {
-    /// Starts a rebalance and returns its id, or `None` if the cluster is already balanced. The rebalance moves as many
-    /// replicas as fit on the disks, and is rejected if none fits.
+    /// Starts moving replicas and leaderships so that they are spread evenly over the nodes. Returns the id of that
+    /// operation, or `None` if nothing needs to move. Fails if none of the replicas that should move fits on its new
+    /// disk.
     ///
     /// # Errors
     /// See [`OperationError`].
@@ -173,7 +178,7 @@ impl ClusterAdmin {
         }
     }
 
-    /// Starts moving the replicas of one partition.
+    /// Starts reassigning one partition to the nodes in `to`, and returns an operation id for tracking the progress.
     ///
     /// # Errors
     /// See [`OperationError`].
@@ -184,7 +189,8 @@ impl ClusterAdmin {
         to: Vec<NodeId>,
     ) -> Result<u64, OperationError> {
         await_news(self).await;
-        // A target node may have just restarted, so wait briefly for its first heartbeat.
+        // A node that is to receive a replica may have just restarted. Wait briefly for its first heartbeat, so that it
+        // is not rejected as down.
         let deadline = Instant::now() + NEWS_TIMEOUT;
         wait_until(deadline, || to.iter().all(|node| self.is_alive(*node))).await;
 
@@ -200,15 +206,16 @@ impl ClusterAdmin {
         self.operations().begin(OperationKind::Move, moves, 0).await
     }
 
-    /// Returns a drained or decommissioned node to service, and transfers its preferred leaderships back to it.
+    /// Undoes the drain or decommission of a node, and makes it the leader again of the partitions whose preferred
+    /// leader it is.
     ///
     /// # Errors
     /// The node is already in service, or the controller cannot be reached.
     pub async fn restore(&self, node: NodeId) -> Result<(), OperationError> {
         let had_duty = self.image().duty(node).is_some();
         let restored = self.operations().operate(Operate::Restore(node)).await;
-        // If the first reply was lost, the controller rejects the retry although the command succeeded. Ignore the
-        // error if the node has in fact returned to service.
+        // The command to end the drain is retried if its response is lost, and the controller then rejects the
+        // duplicate. Ignore the error if the node has in fact returned to service.
         if !had_duty || self.image().duty(node).is_some() {
             restored?;
         }
@@ -216,7 +223,8 @@ impl ClusterAdmin {
         Ok(())
     }
 
-    /// Pauses, resumes or cancels an operation. Cancelling reverts the moves that are still copying.
+    /// Pauses, resumes or cancels a rebalance, partition move, drain or decommission. Cancelling returns the partitions
+    /// that are still being copied to their original replicas.
     ///
     /// # Errors
     /// The operation does not exist or has ended, or the controller cannot be reached.
@@ -229,7 +237,8 @@ impl ClusterAdmin {
     }
 }
 
-/// Runs rebalances, moves, drains and decommissions.
+/// Carries out administrative tasks that can take hours, such as moving all replicas off a node. Their progress is
+/// stored in the controller, so they continue after any node fails.
 #[derive(Clone)]
 pub struct Operations {
     base: Arc<Base>,
@@ -259,8 +268,8 @@ impl Operations {
         }
     }
 
-    /// Returns how much of the committed log the slowest new replica of a move has copied, in percent of its entries.
-    /// Returns `None` if the partition's leader does not respond.
+    /// Returns the progress of a partition's reassignment: the percentage of the committed log entries that its slowest
+    /// new replica has copied. Returns `None` if the partition's leader does not respond.
     pub async fn copied_percent(&self, image: &Image, one: &Move) -> Option<u8> {
         let group = image.any_topic(&one.topic)?.partition(one.index)?.group;
         let quorum = timeout(ANSWER, self.leaders.quorum(group)).await.ok()?.ok()?;
@@ -269,7 +278,8 @@ impl Operations {
         u8::try_from(held * 100 / quorum.committed.max(1)).ok()
     }
 
-    /// Stores a new operation in the controller and returns its id. A random token lets the controller detect a retry.
+    /// Stores a new rebalance, partition move or decommission in the controller, and returns its id. The request
+    /// carries a random token, so that a retry does not start the same work twice.
     pub(super) async fn begin(&self, kind: OperationKind, moves: Vec<Move>, total: u32) -> Result<u64, OperationError> {
         self.operate(Operate::Start { token: rand::random(), kind, moves, total }).await
     }
@@ -278,7 +288,8 @@ impl Operations {
         Ok(outcome::operation(self.metadata.control(Permit::node(Command::Operate(operate))).await?.outcome)??)
     }
 
-    /// Advances the open operations whenever this node leads the controller. Never returns.
+    /// While this node is the controller's leader, drives all running rebalances, partition moves, drains and
+    /// decommissions to completion. Never returns.
     pub async fn run(self) {
         let mut widen_at = Instant::now();
         loop {
@@ -307,8 +318,8 @@ impl Operations {
                     OperationKind::Drain(node) => self.advance_drain(operation, node).await,
                     _ => self.advance(&image, operation, &mut scheduler).await,
                 };
-                // Do not log the error if an operator or the controller's previous leader has ended the operation
-                // meanwhile.
+                // An error is expected, and not logged, if the rebalance, move, drain or decommission has ended
+                // meanwhile, for example because an operator cancelled it.
                 if let Err(error) = advanced
                     && self.base.image().open_operations().any(|open| open.id == operation.id)
                 {
@@ -318,8 +329,8 @@ impl Operations {
         }
     }
 
-    /// Starts a rebalance that adds replicas to the coordinator shards (the partitions of `__consumer_offsets`) if the
-    /// cluster has grown. Returns false if the new replicas fit on no disk.
+    /// Starts adding replicas to internal topics, such as `__consumer_offsets`, that were created when the cluster had
+    /// too few nodes. Returns false if the new replicas fit on no disk.
     async fn widen_shards(&self, image: &Image) -> bool {
         let terms = self.metadata.terms(image);
         if image.thin_shards(&terms).is_empty() {
@@ -337,8 +348,8 @@ impl Operations {
         true
     }
 
-    /// Advances an operation once: starts the replica moves that the scheduler selects, transfers the leadership of the
-    /// partitions that have moved, and stores the progress.
+    /// Performs one step of a rebalance, partition move or decommission: starts the next reassignments, gives the
+    /// reassigned partitions to their preferred leaders, and stores the progress in the controller.
     async fn advance(
         &self,
         image: &Image,
@@ -369,8 +380,8 @@ impl Operations {
         }
     }
 
-    /// Finishes an operation whose moves are done. A decommission stays open, and plans more moves if necessary, until
-    /// its node has no replicas and has given up its vote in the controller.
+    /// Marks a rebalance, partition move or decommission as finished once its planned reassignments are done. A
+    /// decommission continues until its node has no replicas left and is not a voter of the controller.
     async fn conclude(
         &self,
         operation: &Operation,
@@ -381,8 +392,8 @@ impl Operations {
             if self.base.image().is_used(node) {
                 match self.plan_decommission(node, false).await {
                     Ok(more) => progress.more = more.moves,
-                    // Leave the byte counts out of the operation's status note: they change constantly, and each new
-                    // note is a metadata write.
+                    // Leave the missing bytes out of this status message. They change constantly, and each change of
+                    // the message is a write to the controller's log.
                     Err(OperationError::NoSpace(_)) => {
                         progress.note = "waiting because the other nodes have too little disk space".to_owned();
                     }
@@ -399,7 +410,8 @@ impl Operations {
         self.finish(operation, note).await
     }
 
-    /// Transfers the partitions of completed moves to their preferred leaders, where possible.
+    /// Asks the preferred leader of each partition that has just been reassigned to take over. Failures are only
+    /// logged.
     async fn lead_as_wanted(&self, operation: &Operation, progress: &Progress) {
         let image = self.base.image();
         let preferred = |place: &u32| {
@@ -424,7 +436,8 @@ impl Operations {
         }
     }
 
-    /// Stores an operation's progress in the controller, unless nothing has changed.
+    /// Stores the completed reassignments and the status message of a rebalance, move, drain or decommission in the
+    /// controller. Skips the write if nothing has changed.
     pub(super) async fn record(&self, operation: &Operation, progress: Progress) -> Result<(), OperationError> {
         let Progress { done, changed, more, handed_over, note, .. } = &progress;
         let counted = handed_over.is_some_and(|count| count != operation.finished);
@@ -452,9 +465,9 @@ impl Operations {
         )?)
     }
 
-    /// Lowers the recorded number of initial nodes, on which the default replication factor depends, after nodes were
-    /// removed. This command is separate from the removal and can be lost, so the controller's leader also calls this
-    /// function periodically.
+    /// The default replication factor depends on the number of nodes that the cluster started with. This lowers that
+    /// number once removals have left fewer nodes. The controller's leader also calls it periodically, in case the call
+    /// after a removal failed.
     pub(super) async fn forget_removed_founders(&self) -> Result<(), OperationError> {
         let image = self.base.image();
         if image.founders as usize > image.nodes.len() && image.retired.nodes().next().is_some() {
@@ -463,14 +476,16 @@ impl Operations {
         Ok(())
     }
 
-    /// Ends an operation as cancelled or failed, and reverts the moves that are still copying.
+    /// Marks a rebalance, partition move, drain or decommission as cancelled or failed. Partitions that are still being
+    /// copied return to their original replicas.
     async fn abort(&self, id: u64, to: OperationState, note: String) -> Result<(), OperationError> {
-        // Read the moves first, because the controller truncates their list when the operation ends.
+        // Read the operation's planned reassignments before ending it, because the controller then truncates that list,
+        // and it is needed to revert them.
         let before = self.base.image().operations.get(&id).cloned();
         let steered = self.operate(Operate::Steer { id, to, note }).await;
         let image = self.base.image();
-        // If the first reply was lost, the controller rejects the retry although the command succeeded. Ignore the
-        // error if the operation has in fact reached the requested state.
+        // The command to end the operation is retried if its response is lost, and the controller then rejects the
+        // duplicate. Ignore the error if the operation is in fact cancelled or failed, as requested.
         let was_open = before.as_ref().is_some_and(|operation| !operation.state.is_end());
         if !was_open || image.operations.get(&id).is_none_or(|operation| operation.state != to) {
             steered?;
@@ -483,8 +498,8 @@ impl Operations {
     }
 }
 
-/// Plans the moves that add replicas to the coordinator shards with too few. A node without enough disk space is
-/// treated as dead, and the plan is computed again without it.
+/// Plans reassignments that add the missing replicas to internal topics such as `__consumer_offsets`, using only nodes
+/// with enough disk space.
 fn widening_that_fits(image: &Image, mut terms: Terms, fleet: &Fleet) -> Vec<Move> {
     loop {
         let moves = image.thin_shards(&terms);
@@ -495,8 +510,8 @@ fn widening_that_fits(image: &Image, mut terms: Terms, fleet: &Fleet) -> Vec<Mov
     }
 }
 
-/// Builds the replica change for a move. The controller applies it only if the partition's replica assignment has not
-/// changed since `image`.
+/// Builds the request that assigns new replicas to one partition. The controller applies it only if the partition's
+/// assignment is still the one in the metadata `image`.
 fn change(image: &Image, one: &Move, to: Wanted) -> ReplicaChange {
     let partition = image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index));
     let revision = partition.map(|partition| partition.revision);

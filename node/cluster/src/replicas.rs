@@ -4,13 +4,13 @@
 //! cases in which those assumptions fail. This file only reads: `LocalReplicas` describes the local Raft groups, their
 //! disk usage and their in-sync replicas, for operators, metrics and other components.
 //!
-//! A replica whose stored data is unreadable gives up its leadership. It is quarantined and rebuilt as soon as the
-//! other replicas can do without it (`repair`, ADR 067).
+//! A replica whose stored data is unreadable gives up its leadership. As soon as the other replicas can do without it,
+//! it is *quarantined* (stops taking part in Raft) and rebuilt from them (`repair`, ADR 067).
 //!
-//! Each partition chains a digest over its log, and a replica whose digest differs from its leader's is rebuilt. The
-//! controller and the coordinator shards instead checksum their snapshot, on request and, when they are busy, at fixed
-//! log indexes. Every node compares these checksums (`digests`). A difference is only reported, because a checksum
-//! cannot tell which replica is correct.
+//! Each partition keeps a running checksum of its log, and a replica whose checksum differs from its leader's is
+//! rebuilt. The controller and the partitions of `__consumer_offsets` instead checksum their state, on request and,
+//! when they are busy, at fixed log indexes. Every node compares these checksums (`digests`). A difference is only
+//! reported, because a checksum cannot tell which replica is correct.
 mod digests;
 pub mod repair;
 
@@ -27,7 +27,7 @@ use crate::{DirEntry, GroupReport, LogDir, PartitionReport};
 
 pub use digests::{Difference, Digests};
 
-/// Reports on the replicas of this node.
+/// Reports the Raft role, disk usage and in-sync state of this node's replicas, for the admin API and the metrics.
 #[derive(Clone)]
 pub struct LocalReplicas {
     base: Arc<Base>,
@@ -45,7 +45,7 @@ impl LocalReplicas {
         controller.into_iter().chain(partitions).chain(self.unopened()).collect()
     }
 
-    /// The disk use of this node's replicas.
+    /// Returns the size on disk, the offsets and the Raft role of each partition replica on this node.
     pub fn partitions(&self) -> Vec<PartitionReport> {
         let report = |local: Arc<node_base::router::LocalPartition>| {
             let placement = local.placement();
@@ -68,7 +68,8 @@ impl LocalReplicas {
         self.base.router.locals().into_iter().map(report).collect()
     }
 
-    /// The quarantined replicas of this node that cannot even be opened.
+    /// Describes this node's replicas that are too damaged to open. They have no running Raft instance, so their term
+    /// and log indexes are reported as zero.
     fn unopened(&self) -> Vec<GroupReport> {
         let image = self.base.image();
         let closed = image.groups_of_node(self.base.node_id()).filter(|(_, _, partition)| {
@@ -98,15 +99,16 @@ impl LocalReplicas {
         self.base.router.controller().into_iter().chain(partitions.iter().map(|local| local.raft().clone())).collect()
     }
 
-    /// Returns the groups whose replicas are still opening: `image` assigns them to this node, they are not `running`,
-    /// and they have not failed to open.
+    /// Returns the Raft groups whose replica on this node is still starting: the metadata assigns it to this node, but
+    /// it is neither in `running` nor has failed to open.
     pub fn opening(&self, image: &Image, running: &[raft::Group]) -> BTreeSet<GroupId> {
         let running: BTreeSet<GroupId> = running.iter().map(raft::Group::id).collect();
         let placed = image.groups_of_node(self.base.node_id()).map(|(_, _, partition)| partition.group);
         placed.filter(|group| !running.contains(group) && self.base.router.unopened(*group).is_none()).collect()
     }
 
-    /// Returns the bytes of the appends that this node has admitted and that have not yet committed or failed.
+    /// Returns the total size of the writes in flight: those that this node has accepted for its logs, and that have
+    /// neither committed nor failed yet.
     pub fn admitted_bytes(&self) -> usize {
         self.base.budget.admitted_bytes()
     }
@@ -142,7 +144,8 @@ impl LocalReplicas {
         i64::try_from(out.count()).unwrap_or(i64::MAX)
     }
 
-    /// Counts the replicas of this node whose state is too large for a snapshot.
+    /// Counts this node's replicas of the controller and of `__consumer_offsets` whose state is too large for a Raft
+    /// snapshot. Their logs cannot be truncated, and keep growing.
     pub fn count_outgrown(&self) -> i64 {
         let shards = self.base.router.locals();
         let shards = shards.iter().filter(|local| local.shard().is_some() && local.raft().outgrown().is_some());

@@ -1,10 +1,10 @@
 //! Decides whether this node is healthy, slow or has failed. That decision is the node's *verdict* (ADR 039).
 //!
-//! Heartbeats only show that a process runs. They still arrive from a node whose disk hangs, whose peer port is
-//! blocked, or whose links drop large packets. Each node therefore measures how long it waits for its CPU and its disk
-//! (`delays`), and probes its links (`probes`). In each *round*, twice a second, it combines these measurements with
-//! the reports of the other nodes (`survey`) and decides its verdict (`rules`). Readiness, health, `can-stop` and the
-//! client listeners read that verdict from the router.
+//! Heartbeats only show that a process runs. They still arrive from a node whose disk hangs, whose port for inter-node
+//! traffic is blocked, or whose links drop large packets. Such a node has *failed*. Each node therefore measures how
+//! long it waits for its CPU and its disk (`delays`), and probes its links (`probes`). Twice a second, it combines
+//! these measurements with the reports of the other nodes (`survey`) and decides its verdict (`rules`). The readiness
+//! and health checks, `can-stop` and the client listeners act on that verdict.
 //!
 //! A node that has failed resigns its leaderships here. A node that is only slow transfers them like a drained node
 //! (`leadership::balancing`). Either happens only if a better leader exists. A failed node that can serve no replicated
@@ -34,14 +34,15 @@ use self::survey::Survey;
 
 pub use outage::{Outage, OutageWatch, is_withdrawn};
 
-/// The time between two evaluations (*rounds*) of this node's health. The rules count rounds instead of seconds, so
-/// that the time for which this process was suspended is not mistaken for a lasting fault.
+/// The time between two health checks of this node. Faults are timed by counting checks instead of seconds, so that a
+/// suspension of this process is not mistaken for a lasting fault.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Limits the elections that a failed node with thousands of leaderships starts at once.
+/// The maximum number of leaderships that a faulty node gives up in one health check, so that it does not start
+/// thousands of elections at once.
 const RESIGNATIONS_PER_ROUND: usize = 256;
 
-/// The background task that measures this node's CPU, disk and links, and publishes whether the node is healthy, slow
-/// or has failed.
+/// The background task that checks this node's CPU, disk and network. It publishes whether the node is healthy, merely
+/// slow, or has failed, for example because its disk hangs.
 pub struct Judge<'a> {
     base: &'a Base,
     groups: raft::RaftGroups,
@@ -68,8 +69,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Decides and publishes whether this node is healthy, slow or has failed, and resigns the leaderships that it
-    /// cannot serve.
+    /// Runs one health check of this node and publishes the result. If the disk hangs or the network is broken, also
+    /// gives up the leaderships that another node can serve better.
     fn judge(&mut self, on_failure: OnFailure) {
         let router = &self.base.router;
         let own = ProgressReport {
@@ -83,7 +84,8 @@ impl<'a> Judge<'a> {
         let observation = Observation {
             is_disk_hung: self.delays.is_disk_hung(),
             heartbeats_reach_majority: survey.has_majority(|node| router.reaches(node)),
-            // A node with working links to a majority skips the expensive check of every log.
+            // Checking whether any Raft group can still commit is expensive, so skip it if this node has working
+            // connections to a majority of the nodes.
             logs_work: survey.is_linked_to_majority() || self.logs_work(&survey),
         };
         let mut verdict = self.rules.decide(&survey, observation);
@@ -99,8 +101,8 @@ impl<'a> Judge<'a> {
         let image = self.base.image();
         let mut survey = Survey { me, nodes: [me].into(), reports: [(me, own)].into() };
         for node in image.nodes.keys().copied().filter(|node| *node != me) {
-            // A decommissioned node may be stopped long before it is removed, and must not count toward the majority
-            // then.
+            // A decommissioned node may be stopped long before it is unregistered. Leave it out of the cluster's size
+            // then, or it would raise the number of nodes needed for a majority.
             if image.duty(node) != Some(Duty::Leaving) || self.base.is_alive(node) {
                 survey.nodes.insert(node);
             }
@@ -111,13 +113,15 @@ impl<'a> Judge<'a> {
         survey
     }
 
-    /// Whether this node's clients can use the controller or any replicated log, or the cluster replicates nothing.
+    /// Whether this node's clients can still get any work done: this node reaches a leader that can commit, of the
+    /// controller or of any replicated partition. Also true if nothing in the cluster is replicated.
     fn logs_work(&self, survey: &Survey) -> bool {
         let router = &self.base.router;
         let has_better_nodes = survey.has_healthy_majority();
         let works = |group: GroupId, voters: &[NodeId]| {
-            // A node with a blocked peer port receives no heartbeats, so `Base::leader` reports no leader at all. The
-            // node can still commit over its outgoing connections, which counts as working if no healthier nodes exist.
+            // A node whose inter-node port is blocked receives no heartbeats, so every Raft group seems to have lost
+            // its majority. The node can still commit over its outgoing connections, which counts as working unless
+            // clients could move to a healthy majority of other nodes.
             let leader = if has_better_nodes { self.base.leader(group).node } else { router.leader(group).node };
             let Some(leader) = leader else { return false };
             let has_quorum = leader != survey.me || router.raft(group).is_some_and(|raft| raft.status_now().leads());
@@ -133,11 +137,13 @@ impl<'a> Judge<'a> {
             || replicated.iter().any(|partition| works(partition.group, &partition.nodes()))
     }
 
-    /// Gives up all leaderships if this node has failed, and otherwise those in which failing links prevent commits.
+    /// Steps down as the leader of all Raft groups if this node's disk hangs or its network is broken. If only some
+    /// links are broken, steps down where it cannot reach a majority of the voters. A group without a usable successor
+    /// keeps its leader.
     fn resign(&self, survey: &Survey, verdict: Verdict) {
         let router = &self.base.router;
-        // An isolated leader need not resign. Either the other nodes elect a successor themselves, or they are down,
-        // and this node can continue as the leader when they return.
+        // A leader that reaches no majority of the nodes need not step down. Either the other nodes elect a successor
+        // themselves, or they are down, and this node can continue as the leader when they return.
         let has_failed = verdict.has_failed() && verdict.fault != Some(NodeFault::Isolated);
         if !has_failed && !self.rules.failing_links().iter().any(|link| link.contains(&survey.me)) {
             return;

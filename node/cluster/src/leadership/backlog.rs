@@ -13,11 +13,11 @@ use model::{GroupId, NodeId};
 use node_base::rpc::peer_requests::Quorum;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Before a node stops: how long the replicas on the other nodes may take to reach their leader's commit index.
+/// A node may stop safely only if enough replicas on other nodes reach their leader's commit index within this time.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the target of a leadership transfer may take to reach the commit index.
+/// A leadership transfer is rejected if the intended leader does not reach the current commit index within this time.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time limit for measuring the backlogs of all Raft groups, in case leaders do not respond.
+/// The time limit for asking all leaders how far their followers have replicated, in case some do not respond.
 const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REQUESTS_IN_FLIGHT: usize = 512;
@@ -38,14 +38,13 @@ pub(crate) fn has_majority(piece: &Piece) -> bool {
     piece.well.len() > piece.replicas.len() / 2
 }
 
-/// The backlog measurement of one Raft group. It reduces the partition's healthy replicas (`Piece::well`) to those that
-/// are known to have no backlog.
+/// Finds out which replicas of one Raft group keep up with their leader. Those that do not reach its commit index in
+/// time are removed from the partition's healthy replicas, so they do not count toward a majority.
 pub(crate) struct Measurement<'a> {
     group: GroupId,
     piece: &'a mut Piece,
     candidates: BTreeSet<NodeId>,
-    /// The log index that a replica must reach to count as having no backlog: the leader's commit index at the first
-    /// poll.
+    /// The log index that a replica must reach to count as caught up: the commit index in the leader's first response.
     goal: Option<u64>,
 }
 
@@ -64,7 +63,8 @@ impl<'a> Measurement<'a> {
     }
 }
 
-/// Polls the leaders until a majority of each group has caught up, or the measurement times out.
+/// Polls each Raft group's leader for its followers' progress, until a majority of every group has caught up or a few
+/// seconds have passed.
 pub(crate) async fn measure<F, E>(mut pending: Vec<Measurement<'_>>, cuts: &CutLinks, ask: impl Fn(GroupId) -> F)
 where
     F: Future<Output = Result<Quorum, E>>,
@@ -92,8 +92,8 @@ where
     let _in_time_or_not = timeout(MEASUREMENT_TIMEOUT, polling).await;
 }
 
-/// Whether the voter on `node` is too far behind to take over from the local leader, `raft`. The group accepts no
-/// writes during a transfer, so they would stall until that voter has caught up.
+/// Whether the voter on `node` fails to catch up with this leader within a second. Transferring the leadership to such
+/// a voter would stall writes, because a Raft group accepts none during a transfer.
 pub(super) async fn delays_transfer(raft: &raft::Group, node: NodeId) -> bool {
     let voter = raft.status_now().voters.into_iter().find(|voter| voter.node() == node && *voter != raft.replica());
     let Some(voter) = voter.filter(|_| !planted::is(Bug::BacklogIgnored)) else { return false };
@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether nodes 1 and 3 are a majority without node 2.
+    /// Whether node 2 of a three-replica partition may stop, given the replication progress that `ask` reports.
     async fn can_stop<F: Future<Output = Result<Quorum, ()>>>(ask: impl Fn(GroupId) -> F) -> bool {
         let mut piece = Piece {
             topic: "orders".to_owned(),

@@ -1,9 +1,9 @@
 //! Moves leaderships automatically.
 //!
-//! A node that is drained, slow or disconnected from another node transfers its leaderships to healthier nodes. A
-//! healthy node periodically returns partitions to their preferred leaders (Kafka's `auto.leader.rebalance.enable`).
-//! Each transfer pauses its partition for some milliseconds, so only a few run at a time. A failed transfer is retried
-//! by a later check.
+//! A node that is slow, cannot reach another node, or is drained for maintenance transfers its leaderships to healthier
+//! nodes. A healthy node periodically returns partitions to their preferred leaders (Kafka's
+//! `auto.leader.rebalance.enable`). Each transfer pauses its partition for some milliseconds, so only a few run at a
+//! time. A failed transfer is retried by a later check.
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -15,9 +15,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Leaders, TransferError};
 
-/// How often a node checks whether it should keep its leaderships.
+/// How often a node checks whether it is slow, drained or cut off from another node, and must therefore transfer the
+/// leadership of its partitions.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The maximum number of concurrent leadership transfers in one batch.
+/// The maximum number of leadership transfers that run concurrently. Each one briefly pauses writes to its partition.
 const AT_ONCE: usize = 16;
 /// The time limit of one leadership transfer. The target node may have died, and the next attempt can choose another.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,14 +30,17 @@ const GIVE_BACK: Duration = Duration::from_secs(15);
 enum Fitness {
     Fit,
     Slow,
-    /// The node is drained or being decommissioned, or a broken link keeps another node from forwarding requests to it.
+    /// The node works, but should lead nothing: an operator is draining or decommissioning it, or another node cannot
+    /// reach it to forward client requests.
     Unwanted,
-    /// The node is down or has failed.
+    /// The node cannot lead: either its heartbeats have stopped, or it runs but reports a hung disk or a broken
+    /// network.
     Unable,
 }
 
 impl Leaders {
-    /// Periodically transfers the leaderships that another node should have. Never returns.
+    /// Periodically moves leaderships off this node: all of them if it is slow, drained or cut off from another node,
+    /// and otherwise those of partitions whose preferred leader is ready to take over. Never returns.
     pub async fn run(self) {
         let every = self.base.config.raft.leader_balance_check;
         let mut balanced_at = Instant::now();
@@ -52,8 +56,8 @@ impl Leaders {
                     balanced_at = Instant::now();
                     self.hand_over(self.preferences(&image)).await;
                 }
-                // A failed node cannot rely on an orderly transfer, so it resigns its leaderships in the `verdict`
-                // module instead.
+                // A node with a hung disk or a broken network cannot rely on an orderly leadership transfer. Its health
+                // check (`verdict.rs`) makes it step down instead.
                 Fitness::Fit | Fitness::Unable => {}
             }
         }
@@ -72,7 +76,6 @@ impl Leaders {
         futures::stream::iter(transfers).buffer_unordered(AT_ONCE).collect::<()>().await;
     }
 
-    /// Returns the partitions that this node leads.
     fn led_here<'a>(&self, image: &'a Image) -> impl Iterator<Item = &'a Partition> {
         let leads = |group| self.base.router.local(group).is_some_and(|local| local.role().leads);
         let partitions = image.groups_of_node(self.base.node_id()).map(|(_, _, partition)| partition);
@@ -81,7 +84,8 @@ impl Leaders {
 
     fn fitness(&self, image: &Image, node: NodeId) -> Fitness {
         let verdict = self.base.verdicts().of(node);
-        // A broken link makes `node` a worse leader only if the node at the other end has not failed.
+        // A broken link between two nodes does not count against `node` if the other node reports a failure of its own,
+        // such as a blocked port.
         let is_cut =
             self.base.router.cut_from(node).into_iter().any(|other| !self.base.verdicts().of(other).has_failed());
         if !self.base.is_alive(node) || verdict.has_failed() {
@@ -113,7 +117,8 @@ impl Leaders {
         able.into_iter().min_by_key(|node| self.fitness(image, *node))
     }
 
-    /// Chooses a new leader for each partition that this node leads, and omits the partitions that have no better one.
+    /// Chooses a healthier node as the next leader of each partition that this node leads. Partitions with no in-sync
+    /// replica on a healthier node are omitted.
     fn successions(&self, image: &Image) -> Vec<(GroupId, NodeId)> {
         let succession = |partition: &Partition| {
             Some((partition.group, self.successor(image, partition.group, partition.wanted())?))
@@ -142,7 +147,8 @@ impl Leaders {
         (node != leader && may_lead()).then_some(node)
     }
 
-    /// Transfers to `node` the leadership of the partitions that prefer it as their leader. Gives up after `GIVE_BACK`.
+    /// After a drain of `node` has ended, makes it the leader again of the partitions whose preferred leader it is.
+    /// Gives up after 15 seconds.
     pub(crate) async fn give_back(&self, node: NodeId) {
         let image = self.base.image();
         let mut wanted = Vec::new();
@@ -152,7 +158,8 @@ impl Leaders {
             }
         }
         let handing = async {
-            // The node must first learn that it is back in service, or it would transfer the leaderships away again.
+            // Wait until the node's copy of the metadata shows that its drain has ended. Otherwise the node would
+            // transfer the returned leaderships away again.
             if !wanted.is_empty() && self.base.call_node(node, AwaitImage { version: image.version }).await.is_ok() {
                 self.hand_over(wanted).await;
             }

@@ -18,10 +18,10 @@ use node_base::peer::Peers;
 use node_base::router::{Liveness, PlannedTransfer, Router};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often groups are checked for dead leaders.
+/// How often this node looks for Raft groups whose leader is on a dead node, in order to start an election early.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The minimum time between two campaigns in one group. Voters reject a candidate until the dead leader's lease
-/// expires.
+/// The minimum time between two elections that this node starts in one Raft group. Retries are needed because voters
+/// reject every candidate until the dead leader's lease expires.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(100);
 /// Voters reject all candidates until the previous leader's lease expires. This is how long that lease may still last
 /// after missing heartbeats have marked the leader's node as dead.
@@ -77,7 +77,7 @@ pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
     }
 }
 
-/// A Raft group whose leader's node is dead.
+/// Tracks the attempts to elect a new leader in a Raft group whose leader is on a dead node.
 struct Orphan {
     /// When the dead leader's lease expires. Voters reject every candidate until then.
     votes_from: Instant,
@@ -85,8 +85,8 @@ struct Orphan {
 }
 
 impl Orphan {
-    /// Voters take turns to campaign. Returns the number of the current turn, counted from the expiry of the dead
-    /// leader's lease.
+    /// After a leader dies, its followers start elections one after another, in time slots of equal length. Returns the
+    /// number of the current slot, counted from the expiry of the dead leader's lease.
     fn turn(&self) -> usize {
         (self.votes_from.elapsed().as_millis() / TURN.as_millis()) as usize
     }
@@ -120,8 +120,8 @@ fn rafts(router: &Router) -> Vec<raft::Group> {
     router.controller().into_iter().chain(partitions).collect()
 }
 
-/// Chooses the best follower to take over from this node. A backlog is worse than a slow node or a broken link, because
-/// the group accepts no writes until the successor has the whole log.
+/// Chooses the follower that becomes the leader when this node shuts down. A follower that has the whole log is
+/// preferred even if its node is slow, because writes stall until the new leader has caught up.
 fn successor(
     router: &Router,
     group: GroupId,
@@ -137,14 +137,15 @@ fn successor(
     eligible_followers(router, group, status).into_iter().min_by_key(rank).map(ReplicaId::node)
 }
 
-/// Returns the follower whose turn it is to campaign for the leadership of `group`.
+/// Returns the follower that may start an election in time slot `turn` after the leader's death. Only one follower does
+/// so at a time, which avoids split votes.
 fn candidate(router: &Router, group: GroupId, status: &raft::Status, turn: usize) -> Option<NodeId> {
     let followers = eligible_followers(router, group, status);
     followers.get(turn % followers.len().max(1)).map(|voter| voter.node())
 }
 
-/// The followers that can take a leadership. Their order depends on the group id, which spreads the leaderships of one
-/// node over the others.
+/// Returns the Raft group's followers whose nodes are alive, have not failed and are not shutting down. The order
+/// depends on the group id, so that one node's leaderships do not all go to the same successor.
 fn eligible_followers(router: &Router, group: GroupId, status: &raft::Status) -> Vec<ReplicaId> {
     let is_eligible = |node: NodeId| Some(node) != status.leader && router.takes_leaderships(node);
     let mut followers: Vec<ReplicaId> =

@@ -18,8 +18,8 @@ impl Leaders {
             return Err(RemoteError::failed(format!("the replica on node {to} is still catching up")));
         }
 
-        // While `_planned` lives, the leadership transfer counts as planned and not as a crash. A queue then records
-        // its deliveries first, so that the next leader does not mark all messages as redelivered (ADR 069).
+        // Announce the leadership transfer to the partition. A queue then records which messages it has delivered, so
+        // that the next leader does not mark all messages as redelivered, as it must after a crash (ADR 069).
         let local = self.base.router.local(group).filter(|local| local.role().is_leader);
         let _planned = OptionFuture::from(local.as_ref().map(|local| local.transfers().plan())).await;
         raft.transfer_leader(to).await.map_err(RemoteError::failed)

@@ -6,8 +6,8 @@
 //! (`admission`). Otherwise, the `bootstrap_expect` initial nodes, called *founders* in the code, wait until they all
 //! see each other. The one with the lowest id then creates the cluster and notifies the others.
 //!
-//! The result is stored in the *roster* (`roster`) before any other node learns of it, so a node may crash at any
-//! point. A node that has to wait or is rejected publishes the reason as its `Membership`, and retries.
+//! Each node stores the cluster's id and members on disk (`roster`) before it tells any other node, so it may crash at
+//! any point. A node that has to wait or is rejected reports the reason through its readiness check, and retries.
 //!
 //! Invariants: a data directory bootstraps at most one cluster, and is never erased here. A node whose id is registered
 //! with another data directory starts no Raft group.
@@ -61,7 +61,6 @@ pub enum Error {
     Storage(#[from] storage::Error),
 }
 
-/// The ports this node listens on.
 #[derive(Clone, Copy, Debug)]
 pub struct Ports {
     pub kafka: u16,
@@ -73,7 +72,7 @@ pub struct Ports {
 /// Bootstraps or joins a cluster for this node, and responds to other nodes that do the same.
 pub struct Bootstrap {
     config: Config,
-    /// The optional listeners by name, with the ports that they are actually bound to.
+    /// The Redis, NATS and additional Kafka listeners by name, with the ports that they are actually bound to.
     optional: BTreeMap<String, Listener>,
     ports: Ports,
     peers: Arc<Peers>,
@@ -95,7 +94,8 @@ struct State {
 }
 
 impl Bootstrap {
-    /// Creates the bootstrap state, and loads the roster if the data directory already belongs to a cluster.
+    /// Prepares this node to create or join a cluster. If the data directory already belongs to one, loads that
+    /// cluster's id and the addresses of its members from disk.
     ///
     /// # Errors
     /// The storage engine fails.
@@ -122,7 +122,8 @@ impl Bootstrap {
         Ok(bootstrap)
     }
 
-    /// Announces this node's peer address in future connection handshakes, unless that address is still unknown.
+    /// Sets the address that this node tells other nodes to reach it at. Does nothing while only a wildcard address
+    /// such as 0.0.0.0 is known.
     fn tell_address(&self) {
         let is_unknown = self.peer_endpoint().0.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
         if !is_unknown {
@@ -130,7 +131,8 @@ impl Bootstrap {
         }
     }
 
-    /// Provides the running `Cluster`, which this node needs in order to register joining nodes with the controller.
+    /// Call this once the node has started. Until then it cannot reach the controller, and rejects the requests of
+    /// other nodes to join the cluster.
     pub fn attach(&self, cluster: Cluster) {
         let _attached_once = self.cluster.set(cluster);
     }

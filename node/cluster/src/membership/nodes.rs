@@ -14,7 +14,7 @@ use node_base::rpc::requests;
 
 use crate::{ListenerKind, NodeAddresses, NodeReport};
 
-/// Lists the registered nodes and their addresses.
+/// Lists the cluster's nodes for operators, and finds the host and port to advertise to a client for each node.
 #[derive(Clone)]
 pub struct Nodes {
     base: Arc<Base>,
@@ -25,15 +25,15 @@ impl Nodes {
         Self { base }
     }
 
-    /// Host and port of `node` for a client that reached this node at `via`. The host is the registered one if there is
-    /// one (`advertise`, or a listener bound to one address). Otherwise it is the peer host for a node on another
-    /// machine, and the address of `via` for a node on this one.
+    /// Returns the host and port to advertise for a listener of `node`, to a client that connected to the local address
+    /// `via`. If `node` has registered no host for the listener, a node on another machine is advertised under its host
+    /// for inter-node traffic, and a node on this machine under the IP address of `via`.
     pub fn address(&self, node: NodeId, kind: ListenerKind, via: SocketAddr) -> Option<(String, u16)> {
         self.listener_address(node, kind.name(), via)
     }
 
-    /// Returns the host and port of a listener like [`Self::address`], but selects the listener by its name in the
-    /// node's registration.
+    /// Returns the host and port at which a client reaches the listener that `node` has registered under the given
+    /// name, such as "kafka" or "amqp".
     pub fn listener_address(&self, node: NodeId, registered: &str, via: SocketAddr) -> Option<(String, u16)> {
         let image = self.base.image.borrow();
         let listeners = &image.nodes.get(&node)?.listeners;
@@ -56,7 +56,8 @@ impl Nodes {
         Some((host, endpoint.port))
     }
 
-    /// Returns the addresses of a node's extra Kafka listeners by listener name. See [`Self::address`].
+    /// Returns the host and port to advertise for each Kafka listener of `node` other than the main one, by listener
+    /// name.
     pub fn extra_addresses(&self, node: NodeId, via: SocketAddr) -> BTreeMap<String, (String, u16)> {
         let image = self.base.image();
         let address = |registered: &String| {
@@ -65,7 +66,8 @@ impl Nodes {
         image.nodes.get(&node).map(|node| node.listeners.keys().filter_map(address).collect()).unwrap_or_default()
     }
 
-    /// Lists the registered nodes as this node sees them, without contacting them.
+    /// Lists the cluster's nodes with their addresses and liveness, from local metadata and heartbeats. Sends no
+    /// requests, so the reports lack version and resource usage.
     pub fn list(&self) -> Vec<NodeReport> {
         let image = self.base.image();
         let via = SocketAddr::new(IpAddr::from([127, 0, 0, 1]), 0);

@@ -2,8 +2,8 @@
 //! restarted. A *decommission* also moves its replicas away. A *removal* deletes the registration of a decommissioned,
 //! stopped node.
 //!
-//! A drain that would cost a partition its majority needs `force`, and so does a decommission that would cost an
-//! ordinary topic a replica or a rack. The response lists these costs.
+//! The operator must pass `--force` to drain a node whose stop would leave a partition without a majority. The same
+//! applies to a decommission that would leave a user's topic with fewer replicas or on fewer racks.
 use futures::future::BoxFuture;
 use model::balance::{self, Loss, Move, Piece, Risk};
 use model::controller::internal::has_shard_replication;
@@ -20,20 +20,21 @@ use crate::metadata::outcome;
 use crate::metadata::placement::is_exclusive;
 use crate::{ClusterAdmin, OperationError};
 
-/// The plan of a drain or a decommission that has started, or that a dry run has checked.
+/// What taking a node out of service involves: the replicas that move, and warnings about partitions that lose
+/// availability or redundancy. A dry run returns this without starting anything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DrainPlan {
-    /// The id of the operation, or `None` in a dry run.
+    /// The id under which `flotilla operation ls` shows the drain or decommission. `None` in a dry run.
     pub operation: Option<u64>,
-    /// The planned moves of a decommission.
+    /// The replica reassignments that would empty the node. Set only in the dry run of a decommission.
     pub moves: Vec<Move>,
-    /// Messages for the operator about the availability or redundancy that partitions lose.
+    /// Warnings for the operator, such as "orders-0 is unavailable while node 2 is down".
     pub costs: Vec<String>,
 }
 
 impl ClusterAdmin {
-    /// Starts moving all leaderships off a node, except those that no other node can take. The node is avoided as a
-    /// leader until it is restored.
+    /// Starts moving all leaderships off a node so that it can be restarted, except those that no other node can take.
+    /// The node is avoided as a leader until an operator runs `flotilla node undrain`.
     ///
     /// # Errors
     /// See [`Operations::plan_drain`]. Also fails if the controller rejects the drain or cannot be reached.
@@ -51,7 +52,7 @@ impl ClusterAdmin {
         })
     }
 
-    /// Starts moving all replicas off a node.
+    /// Starts moving all replicas off a node, so that it can be removed from the cluster for good.
     ///
     /// # Errors
     /// See [`OperationError`].
@@ -65,7 +66,8 @@ impl ClusterAdmin {
         })
     }
 
-    /// Unregisters a decommissioned node that has stopped and is not a controller voter. `dry_run` only checks this.
+    /// Removes a node from the cluster's metadata. The node must be decommissioned and stopped, and must not be a voter
+    /// in the controller's Raft group. With `dry_run`, only checks these conditions.
     ///
     /// # Errors
     /// The node is still in use, or the controller cannot be reached.
@@ -78,8 +80,8 @@ impl ClusterAdmin {
                 .await
                 .map_err(|error| Error::Unavailable(error.to_string()))?;
             let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
-            // A decommissioned node never becomes a controller voter, so this check of the voters cannot be outdated
-            // when the controller commits the removal.
+            // This check cannot become outdated before the removal commits, because a decommissioned node is never made
+            // a voter of the controller again.
             if quorum.members.iter().any(|member| member.node == node && member.votes) {
                 against.push("the node is a voter in the controller quorum".to_owned());
             }
@@ -127,8 +129,8 @@ impl Operations {
         })
     }
 
-    /// Records the progress of a drain, and finishes it when no leadership is left to transfer. The drained node
-    /// transfers its leaderships itself (`leadership::balancing`), so this function only counts them.
+    /// Stores how many leaderships a drained node has left to transfer, and marks the drain as finished at zero. The
+    /// drained node performs the transfers itself.
     pub(super) async fn advance_drain(&self, operation: &Operation, node: NodeId) -> Result<(), OperationError> {
         let left = self.leaderships_to_pass(node);
         if left == 0 {
@@ -156,8 +158,8 @@ impl Operations {
         count
     }
 
-    /// Plans the moves that decommission a node. Even without `force`, a coordinator shard may lose a replica as long
-    /// as it keeps `offsets.topic.replication.factor` replicas.
+    /// Plans the reassignments that move all replicas off `node`. Dropping a replica that no other node can take needs
+    /// `force`, except in internal topics that still keep `offsets.topic.replication.factor` replicas.
     ///
     /// # Errors
     /// Some replicas have no other node to go to, or do not fit on the disks.
@@ -173,7 +175,8 @@ impl Operations {
             let accepts = |piece: &Piece, loss| force || is_wanted(piece, loss) || is_exclusive(&image, &piece.topic);
             let departure = balance::plan_departure(fleet, node, accepts);
 
-            // An exclusive queue cannot move, but does not block the decommission: it is deleted with its connection.
+            // The replica of an exclusive AMQP queue cannot move. It does not block the decommission, because the queue
+            // is deleted when its client disconnects.
             let mut stays = departure.stays;
             stays.retain(|stay| !is_exclusive(&image, &stay.topic));
             if !stays.is_empty() {
@@ -195,8 +198,8 @@ impl Operations {
         })
     }
 
-    /// Whether `node` is still a controller voter while some node stays in the cluster. The decommission must then
-    /// wait, because stopping a voter can cost the controller its majority, for example if there are only two.
+    /// Whether `node` is still a voter in the controller's Raft group, and some node remains that could replace it. Its
+    /// decommission must then wait, because stopping a voter can cost the controller its majority.
     pub(super) fn has_vote_to_pass(&self, node: NodeId) -> bool {
         let image = self.base.image();
         self.voters().contains(&node) && image.nodes.keys().any(|other| image.duty(*other) != Some(Duty::Leaving))

@@ -1,8 +1,8 @@
-//! Gathers the cluster state from which operations are planned, and checks whether a node can stop safely.
+//! Collects the cluster state needed to plan rebalances and decommissions, and checks whether a node can stop safely.
 //!
-//! The planning algorithms are pure functions in `model::balance`. Their input is a `Fleet`: the nodes with their disk
-//! space, and the partitions (`Piece`) with their sizes and in-sync replicas. This file changes nothing in the cluster.
-//! If a node does not respond, the sizes that the other replicas report are used.
+//! The planning algorithms are pure functions in `model::balance`. This file supplies their input: the nodes with their
+//! disk space, and the partitions with their sizes and in-sync replicas. It changes nothing in the cluster. If a node
+//! does not respond, the partition sizes that other nodes report are used.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use crate::leadership::backlog::{self, CutLinks, Measurement};
 use crate::metadata::placement::is_exclusive;
 use crate::{Leaders, LocalReplicas, Nodes};
 
-/// Kafka's name for the controller's log, used in the list of partitions at risk.
+/// Kafka's name for the controller's log. Operators see this name if stopping a node would cost the controller its
+/// majority.
 const CONTROLLER: &str = "__cluster_metadata";
 
 fn group_of(image: &Image, piece: &Piece) -> Option<GroupId> {
@@ -28,8 +29,8 @@ fn group_of(image: &Image, piece: &Piece) -> Option<GroupId> {
     }
 }
 
-/// Returns the moves that will still use disk space: running reassignments and rebuilds, and the moves that open
-/// operations have not started yet.
+/// Returns the replica copies that will still consume disk space, so that a new plan does not count that space as free:
+/// running reassignments and rebuilds, and reassignments that are planned but have not started.
 fn unfinished_copies(image: &Image) -> Vec<Move> {
     let mut moves = Vec::new();
     for topic in image.topics.values() {
@@ -51,7 +52,8 @@ fn unfinished_copies(image: &Image) -> Vec<Move> {
     moves
 }
 
-/// Plans rebalances, and checks whether a node can stop.
+/// Computes which replicas and leaderships should move to spread them evenly over the nodes, and which partitions would
+/// lose their majority if a node stopped. Changes nothing.
 #[derive(Clone)]
 pub struct Planner {
     base: Arc<Base>,
@@ -65,7 +67,8 @@ impl Planner {
         Self { base, nodes, replicas, leaders }
     }
 
-    /// Returns the current state of all nodes and partitions, as the input for planning. A failed node counts as down.
+    /// Collects each node's rack and disk space, and each partition's size and in-sync replicas, to plan replica moves
+    /// from. A running node with a hung disk or a broken network counts as down.
     pub async fn fleet(&self) -> Fleet {
         let image = self.base.image();
         let sizes = self.sizes().await;
@@ -100,7 +103,8 @@ impl Planner {
         fleet
     }
 
-    /// Returns the size of each group's largest replica in bytes, which the other replicas reach when they catch up.
+    /// Asks all nodes for the sizes of their replicas, and returns the largest size in bytes for each Raft group. A
+    /// smaller replica may just be lagging.
     async fn sizes(&self) -> BTreeMap<GroupId, u64> {
         let mut sizes = BTreeMap::new();
         for (group, bytes) in self.base.call_all(Sizes {}).await.into_iter().flatten() {
@@ -110,11 +114,13 @@ impl Planner {
         sizes
     }
 
-    /// Plans a rebalance of replicas and leaders, or only of leaders.
+    /// Computes the reassignments that spread replicas and leaders evenly over the nodes, without starting them. With
+    /// `leaders_only`, no replica moves to another node.
     pub async fn plan_rebalance(&self, leaders_only: bool) -> Plan {
         let fleet = self.lasting_fleet().await;
         let mut plan = if leaders_only { balance::plan_leaders(&fleet) } else { balance::plan(&fleet) };
-        // `model::balance` considers only preferred leaders, but the actual leaders differ after a restart or a drain.
+        // So far the plan assumes that each partition is led by its preferred leader. After a restart or a drain that
+        // is not true, so add the transfers back to the preferred leaders.
         let handovers = self.handovers(&plan.moves);
         plan.moves.extend(handovers);
         for node in self.nodes.list() {
@@ -123,8 +129,8 @@ impl Planner {
         plan
     }
 
-    /// Returns a move for each partition that is not in `planned` and whose preferred leader could take over. Such a
-    /// move keeps the same replicas, so it only transfers the leadership.
+    /// Plans a leadership transfer for each partition whose preferred leader is ready to lead but does not. Skips
+    /// partitions that are being reassigned or are in `planned`.
     fn handovers(&self, planned: &[Move]) -> Vec<Move> {
         let image = self.base.image();
         let planned: BTreeSet<_> = planned.iter().map(|one| (&one.topic, one.index)).collect();
@@ -145,7 +151,8 @@ impl Planner {
         moves
     }
 
-    /// Returns the running reassignments that belong to no operation, such as those started through Kafka's API.
+    /// Returns the running reassignments that are not part of a rebalance, partition move or decommission, such as
+    /// those started with Kafka's AlterPartitionReassignments.
     pub async fn external_moves(&self) -> Vec<Move> {
         let fleet = self.fleet().await;
         let image = self.base.image();
@@ -162,8 +169,8 @@ impl Planner {
     }
 
     /// Returns the partitions, including the controller's log, that would lose their majority if `node` stopped now. A
-    /// replica does not count toward the majority if it has a backlog, or if its node is stopping, has failed, is not
-    /// ready or does not respond.
+    /// replica does not count toward the majority if it lags far behind its leader, or if its node is stopping, has
+    /// failed, is not ready or does not respond.
     pub async fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
         let (mut fleet, controller, nodes) =
             tokio::join!(self.lasting_fleet(), self.controller_piece(), self.nodes.list_with_state());
@@ -179,8 +186,8 @@ impl Planner {
             cuts.insert(other.id, other.cut_from);
         }
 
-        // If `node` has failed, do not measure the replicas' backlogs. It may still be a leader, but cannot be relied
-        // on to report its followers' progress.
+        // If the node to be stopped has a hung disk or a broken network, skip the check for lagging followers. It may
+        // still be their leader, and cannot be relied on to report their progress.
         let verdict = self.base.router.verdicts().of(node);
         let checks_backlogs = !verdict.has_failed() && !planted::is(Bug::BacklogIgnored);
         let image = self.base.image();
@@ -200,13 +207,15 @@ impl Planner {
         }
         backlog::measure(measurements, &cuts, |group| self.leaders.quorum(group)).await;
 
-        // A node that is out of service contributes to no majority, so delaying its stop would protect nothing.
+        // A node that has taken itself out of service after a failure already helps no partition to commit, so waiting
+        // for other replicas before it stops would protect nothing.
         let mut risks = balance::quorum_lost(&fleet, node);
         risks.retain(|risk| risk.is_unavoidable || !verdict.is_out_of_service);
         risks
     }
 
-    /// Returns the cluster state without exclusive queues. These never move, and are deleted with their connection.
+    /// Collects the nodes and partitions to plan with, except exclusive AMQP queues. Those never move to another node,
+    /// and are deleted when their client disconnects.
     async fn lasting_fleet(&self) -> Fleet {
         let mut fleet = self.fleet().await;
         let image = self.base.image();
@@ -214,8 +223,8 @@ impl Planner {
         fleet
     }
 
-    /// Describes the controller's Raft group as a partition. If its leader does not respond, no replica counts as in
-    /// sync.
+    /// Describes the controller's Raft group as if it were a partition, so that the same check tells whether stopping a
+    /// node costs it its majority. If its leader does not respond, no replica counts as in sync.
     async fn controller_piece(&self) -> Option<Piece> {
         let known = self.base.router.controller()?.status_now();
         let quorum = self.leaders.quorum(GroupId::CONTROLLER).await.ok();

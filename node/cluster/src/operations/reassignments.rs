@@ -24,10 +24,12 @@ use crate::access::Permit;
 
 /// How often a partition's leader tries the next step of a running reassignment.
 const TICK: Duration = Duration::from_millis(100);
-/// A step of a Raft membership change that is not committed within this time is planned again.
+/// How long a partition's leader waits for one step of a reassignment, such as adding a learner or changing the voters,
+/// before it decides again what to do next.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
-/// Changes the Raft membership of the partitions that this node leads.
+/// Carries out reassignments of the partitions that this node leads: adds and removes Raft members until they match the
+/// replicas that the metadata assigns.
 #[derive(Clone)]
 pub struct Reassignments {
     base: Arc<Base>,
@@ -54,8 +56,7 @@ impl Reassignments {
             for (group, revision) in &changing {
                 let is_old = known.get(group) == Some(revision) && planted::is(Bug::ChangeForgotten);
                 if !is_old && self.leads(*group) && !drivers.contains_key(group) {
-                    // If this task ends before the reassignment is finished, the next iteration of the loop starts a
-                    // new task.
+                    // The task that reassigns a partition may fail before it is done. This loop then starts a new one.
                     let driver = self.base.tasks.restartable("replica change", self.clone().drive_change(*group));
                     drivers.insert(*group, running.spawn(driver));
                 }
@@ -85,8 +86,8 @@ impl Reassignments {
             let raft = local.raft();
             let term = raft.status_now().term;
             if confirmed != Some(term) {
-                // Reporting an empty set of voters changes nothing, but the round trip through the controller ensures
-                // that this node's copy of the metadata is newer than its election as the partition's leader.
+                // Make a request to the controller that changes nothing. Its response ensures that this node's metadata
+                // is newer than its election as the partition's leader, so it cannot undo a completed reassignment.
                 if self.report(&partition, BTreeSet::new()).await.is_ok() {
                     confirmed = Some(term);
                 }
@@ -96,8 +97,9 @@ impl Reassignments {
             let goal = Goal { voters: partition.wanted().collect(), learners: BTreeSet::new() };
             match raft.plan(&goal, |node| self.base.router.is_alive(node)) {
                 Ok(Step::Done) => {
-                    // Update the in-sync replicas at once. Otherwise the new voters would count as out of sync until
-                    // the next periodic check, and would block the next operation.
+                    // The reassignment is complete, so update the in-sync replicas at once. Otherwise the new voters
+                    // would count as out of sync until the next periodic check, which could block a drain or another
+                    // move.
                     local.update_in_sync(self.base.config.raft.replica_lag_max);
                     self.base.router.role_changed(group);
                     drop(self.report(&partition, goal.voters).await);
@@ -110,7 +112,8 @@ impl Reassignments {
         }
     }
 
-    /// Returns the local replica and the partition's assignment, if this node leads it and its replicas are changing.
+    /// Returns this node's replica of a partition and the partition's metadata, or `None` unless this node is the
+    /// leader and a reassignment is in progress.
     fn led_change(&self, group: GroupId) -> Option<(Arc<LocalPartition>, Partition)> {
         let local = self.base.router.local(group).filter(|local| local.role().leads)?;
         let image = self.base.image.borrow();
@@ -146,9 +149,9 @@ impl Reassignments {
     }
 }
 
-/// Returns the partitions whose replicas are changing, each with the revision of its assignment. `known` is this
-/// function's previous result, for metadata `version`. If `image` still lists the changes since that version, only
-/// those and `known` are checked instead of all partitions.
+/// Returns the partitions that are being reassigned, each with the revision of its replica assignment. To avoid
+/// scanning all partitions, the caller passes the previous result (`known`) and the metadata `version` that it was
+/// computed from.
 fn changing(image: &Image, known: &BTreeMap<GroupId, u32>, version: u64) -> BTreeMap<GroupId, u32> {
     let candidates: Vec<_> = match image.changed_since(version) {
         Some(changed) => changed.keys().chain(known.keys()).filter_map(|group| image.placed(*group)).collect(),

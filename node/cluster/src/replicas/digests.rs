@@ -1,4 +1,5 @@
-//! Detects diverged replicas of the controller and of the coordinator shards.
+//! Detects replicas that have applied the same Raft log but reached different states. It covers the controller and the
+//! coordinator shards (the partitions of `__consumer_offsets`).
 //!
 //! Every few seconds, each node collects the digests (state checksums) of all replicas, and compares those taken at the
 //! same log index. A difference is logged and exported as a metric. It stays listed until the two replicas match at the
@@ -73,7 +74,8 @@ impl Pair {
         Pair { group: one.group, nodes: [one.node.min(other.node), one.node.max(other.node)] }
     }
 
-    /// Returns the group's name, or `None` if the metadata does not assign the group to both nodes.
+    /// Returns "controller" or a partition name such as "__consumer_offsets-3" for the two compared replicas, or `None`
+    /// if one of them has been removed from its node.
     fn name(&self, image: &Image) -> Option<String> {
         if self.group == GroupId::CONTROLLER {
             let is_registered = self.nodes.iter().all(|node| image.nodes.contains_key(node));
@@ -86,7 +88,8 @@ impl Pair {
     }
 }
 
-/// Compares the replicas of the controller and of the coordinator shards.
+/// Compares state checksums between the replicas of the controller and of each `__consumer_offsets` partition, and
+/// reports replicas that have diverged.
 #[derive(Clone)]
 pub struct Digests {
     base: Arc<Base>,
@@ -100,12 +103,14 @@ impl Digests {
         Self { base, replicas, differences: Arc::default() }
     }
 
-    /// The replicas that are known to differ, ordered by group and nodes.
+    /// Returns the pairs of replicas that had different state checksums at the same log index, and have not matched
+    /// since.
     pub fn differences(&self) -> Vec<Difference> {
         self.differences.lock().values().cloned().collect()
     }
 
-    /// Compares the replicas of all nodes every few seconds. Never returns.
+    /// Every five seconds, collects state checksums from all nodes and reports the replicas that have diverged. Never
+    /// returns.
     pub async fn run(self) {
         loop {
             sleep(INTERVAL).await;
@@ -113,7 +118,8 @@ impl Digests {
         }
     }
 
-    /// Compares the replicas of the nodes that respond, and returns how many pairs could be compared.
+    /// Collects state checksums from the nodes that respond, and records which replicas have diverged. Returns how many
+    /// pairs of replicas could be compared.
     #[doc(hidden)]
     pub async fn compare_once(&self) -> usize {
         let mut groups = BTreeMap::<GroupId, Vec<ReplicaDigests>>::new();
@@ -133,8 +139,8 @@ impl Digests {
         verdicts.len()
     }
 
-    /// Finds replicas that have applied entries which the leader lacks. This happens if a majority of the nodes was
-    /// restored from old copies. Digests would reveal it only once the leader's log has grown to the same length.
+    /// Finds replicas that have applied entries which their leader lacks. This happens if a majority of the nodes was
+    /// restored from old copies. Comparing checksums would reveal it only once the leader's log is equally long.
     async fn find_replicas_ahead(&self, replicas: &[ReplicaDigests]) -> Vec<(Pair, Comparison)> {
         let Some(leader) = replicas.iter().find(|replica| replica.leads) else { return Vec::new() };
         if replicas.iter().all(|replica| replica.applied <= leader.applied) {
@@ -150,7 +156,8 @@ impl Digests {
         ahead.map(|replica| (Pair::of(leader, replica), Comparison::DifferAt(last + 1))).collect()
     }
 
-    /// Records which pairs of replicas have begun or ceased to differ, logs those changes and updates the metrics.
+    /// Updates the list of diverged replicas from the latest checksum comparisons. Logs each pair that has diverged or
+    /// matches again, and updates the metrics.
     fn record_verdicts(&self, verdicts: &BTreeMap<Pair, Comparison>) {
         let image = self.base.image();
         let mut known = self.differences.lock();
@@ -185,7 +192,8 @@ impl Digests {
         }
     }
 
-    /// Returns the digests of this node's controller and coordinator shard replicas, and lists its damaged replicas.
+    /// Returns the state checksums of this node's replicas of the controller and of `__consumer_offsets`, and lists its
+    /// replicas with corrupt data.
     #[doc(hidden)]
     pub async fn digests_here(&self) -> NodeDigests {
         let image = self.base.image();
@@ -219,7 +227,7 @@ impl Digests {
     }
 }
 
-/// Compares each pair of a group's replicas at the newest index for which both have a digest.
+/// Compares the state checksums of each two replicas of a Raft group, at the newest log index for which both have one.
 fn compare_digests(replicas: &[ReplicaDigests]) -> Vec<(Pair, Comparison)> {
     let mut verdicts = Vec::new();
     for (position, one) in replicas.iter().enumerate() {

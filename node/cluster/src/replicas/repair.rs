@@ -1,10 +1,10 @@
 //! Repairs this node's damaged replicas by rebuilding them from the other replicas (ADR 067).
 //!
-//! `storage` records the damage that any read detects, which starts a repair round at once. A round has four steps:
+//! The repair runs every two seconds, and at once when a read detects damage. Each run has four steps:
 //! 1. A leader whose read has failed transfers its leadership, so that another replica serves readers and followers.
-//! 2. The controller is asked to rebuild the quarantined replicas, which deletes their data.
+//! 2. The controller is asked to rebuild the replicas that an earlier run has quarantined, which deletes their data.
 //! 3. Damaged replicas are *quarantined*: they stop taking part in their Raft group, but keep their data.
-//! 4. A damaged controller or coordinator shard that is still running is rewritten from memory.
+//! 4. A damaged replica of the controller or of `__consumer_offsets` that is still running is rewritten from memory.
 //!
 //! Invariant: steps 2 and 3 need a majority of other replicas that are running and have caught up, and one of them must
 //! have no known damage. Until then a damaged replica stays in service, and a quarantined replica keeps its data.
@@ -23,8 +23,8 @@ use crate::Cluster;
 use crate::access::Permit;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
-/// The maximum number of damaged replicas that one repair pass quarantines (takes out of Raft), and also the maximum
-/// that it rebuilds.
+/// The maximum number of damaged replicas that this node takes out of Raft, or starts to rebuild, at one time. The rest
+/// wait for the next periodic repair.
 const REPLICAS_PER_ROUND: usize = 16;
 /// How many times the repair of a damaged replica polls the partition's other replicas, while it waits for them to
 /// catch up or to elect a leader.
@@ -34,7 +34,8 @@ const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// For each node that has responded, its report of which of its replicas are damaged.
 type Reports = BTreeMap<NodeId, NodeDigests>;
 
-/// The background task that quarantines and rebuilds this node's damaged replicas.
+/// The background task that takes this node's corrupt replicas out of their Raft groups, and has them copied again from
+/// intact replicas on other nodes.
 pub struct Repairer {
     cluster: Cluster,
     groups: raft::RaftGroups,
@@ -47,8 +48,8 @@ impl Repairer {
 
     /// Repairs this node's damaged replicas periodically, and whenever a read detects damage. Never returns.
     pub async fn run(self) {
-        // Each node uses a slightly different interval. If two damaged replicas of a partition try to quarantine
-        // themselves at the same moment, both attempts fail.
+        // Each node repairs at a slightly different interval. If two damaged replicas of a partition try to withdraw
+        // from their Raft group at the same moment, both attempts fail.
         let interval = ROUND_INTERVAL + Duration::from_millis(10) * (self.cluster.node_id().0 % 100);
         loop {
             let _found_or_due = timeout(interval, self.cluster.log_reader.damage().found()).await;
@@ -67,9 +68,9 @@ impl Repairer {
         }
     }
 
-    /// If this node leads `group`, chooses a voter that has all committed entries as the next leader. Each leader
-    /// chooses the next higher node id, so that several damaged replicas do not pass the leadership only among
-    /// themselves.
+    /// Chooses who takes over if this node leads `group` with a damaged replica: the voter with the next higher node id
+    /// that has all committed entries. With that order, two damaged replicas cannot pass the leadership back and forth
+    /// while an intact one is available.
     fn successor(&self, group: GroupId) -> Option<NodeId> {
         let router = &self.cluster.router;
         let metrics = router.raft(group).filter(|raft| raft.status_now().leads())?.metrics();
@@ -138,9 +139,9 @@ impl Repairer {
         nodes
     }
 
-    /// Waits until a majority of the partition's replicas, not counting this node's, has reached the commit index that
-    /// the leader reports first. Returns the group id, or `None` on a timeout. Being in sync is not sufficient: an
-    /// in-sync replica may lack the entries of the last 30 seconds.
+    /// Before a damaged replica is discarded, waits until a majority of the partition's replicas, all on other nodes,
+    /// has reached the leader's commit index. Returns `None` on a timeout. Being in sync is not sufficient: an in-sync
+    /// replica may lack the entries of the last 30 seconds.
     async fn await_catch_up(&self, partition: &Partition, reports: &Reports) -> Option<GroupId> {
         let group = partition.group;
         let me = self.cluster.node_id();
@@ -160,7 +161,8 @@ impl Repairer {
     }
 }
 
-/// Whether the replicas on `nodes` are a running majority of the partition, and one of them has no known damage.
+/// Whether a damaged replica can be rebuilt from the replicas on `nodes`: those that still take part in Raft must be a
+/// majority of the partition, and at least one must have no known damage.
 fn can_rebuild(partition: &Partition, nodes: &[NodeId], reports: &Reports) -> bool {
     let mut running = 0;
     let mut has_intact_copy = false;
@@ -172,7 +174,8 @@ fn can_rebuild(partition: &Partition, nodes: &[NodeId], reports: &Reports) -> bo
     has_intact_copy && running > partition.replicas.len() / 2
 }
 
-/// The damaged and the quarantined replicas of this node.
+/// Lists this node's replicas with corrupt data. Each entry gives the reason, and says whether the replica has been
+/// taken out of its Raft group.
 pub fn damaged_replicas(base: &Base) -> Vec<DamagedReplica> {
     let mut reasons = base.log_reader.damage().all();
     for group in base.router.all_quarantined() {
@@ -195,8 +198,8 @@ mod tests {
 
     const GROUP: GroupId = GroupId(1024);
 
-    /// Whether the replica on node 1 can be rebuilt. Each letter describes one other replica: intact, damaged,
-    /// quarantined, or silent.
+    /// Whether the replica on node 1 can be rebuilt. Each letter describes one other replica: `i` is intact, `d` is
+    /// damaged, `q` is damaged and taken out of Raft, and `s` does not respond.
     fn is_replaceable(others: &str) -> bool {
         let mut nodes = vec![NodeId(1)];
         let mut reports = Reports::new();

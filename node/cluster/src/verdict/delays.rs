@@ -1,4 +1,5 @@
-//! Measures how much of the recent past this node spent waiting for its CPU and for its disk.
+//! Measures what share of the last eight seconds this node spent waiting for its CPU and for its disk. A node that
+//! waits much longer than the others counts as slow, and transfers its leaderships to them.
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -9,14 +10,15 @@ use tokio::time::Instant;
 /// because a timer with the same period would not notice the throttling.
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 const WINDOW: Duration = Duration::from_secs(8);
-/// The maximum delay that one sample contributes, so that a single long pause never looks like CPU starvation.
+/// A late timer counts as at most this much time spent waiting for a CPU, so that one long pause of the process is not
+/// mistaken for lasting CPU starvation.
 const PAUSE_MAX: Duration = Duration::from_millis(1_500);
-/// The disk counts as delayed while a single write has been running this long.
+/// While a single disk write has been running at least this long, the time counts toward judging the disk as slow.
 const WRITE_DELAYED: Duration = Duration::from_millis(500);
-/// The disk also counts as delayed while a write has been queued this long. A shorter wait is normal under full load:
-/// writes commit at the pace of the fastest majority, so a slower disk builds up a queue.
+/// While a write has been queued at least this long, the time counts toward judging the disk as slow. A shorter wait is
+/// normal under full load: writes commit at the pace of the fastest majority, so a slower disk builds up a queue.
 const QUEUE_DELAYED: Duration = Duration::from_secs(3);
-/// The disk counts as hung while a single write has been running this long.
+/// A disk write that runs this long means that the disk hangs. If that lasts, the node gives up its leaderships.
 const WRITE_HUNG: Duration = Duration::from_secs(8);
 
 #[derive(Default)]

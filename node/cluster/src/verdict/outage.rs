@@ -1,7 +1,9 @@
-//! Moves clients away from a node that is out of service (ADR 039).
+//! Moves clients away from a node that is *out of service*: it runs, but a hung disk or a broken network keeps it from
+//! serving any replicated data (ADR 039).
 //!
-//! Such a node closes the connections that depend on a replicated log, and the other nodes stop advertising it.
-//! Invariant: an in-process connection is never closed, because its program has no other node to connect to.
+//! Such a node closes the client connections that use replicated data, and the other nodes stop advertising it.
+//! Invariant: the connection of a program that embeds this node is never closed, because that program has no other node
+//! to connect to.
 use std::sync::Arc;
 
 use model::NodeId;
@@ -9,12 +11,13 @@ use node_base::Base;
 use node_base::router::{NodeFault, Verdict};
 use tokio::sync::{SetOnce, watch};
 
-/// The reason why this node disconnects its clients.
+/// The error that a client receives when this node disconnects it because of a hung disk or a broken network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this node is out of service because {0}; connect to another node")]
 pub struct Outage(NodeFault);
 
-/// Tells one connection when it must close because this node is out of service. Clones share their state.
+/// Tells a client connection when to close because a hung disk or a broken network has taken this node out of service.
+/// Clones belong to the same connection.
 #[derive(Clone)]
 pub struct OutageWatch {
     verdict: watch::Receiver<Verdict>,
@@ -27,11 +30,11 @@ impl OutageWatch {
         Self { verdict, is_in_process, has_used_log: Arc::new(SetOnce::new()) }
     }
 
-    /// Records that the connection depends on a replicated log. From then on, the listener drops the connection if this
-    /// node goes out of service, even in the middle of a request.
+    /// Records that this client connection uses replicated data, unlike one that only uses core NATS, for example. From
+    /// then on, the connection is dropped if this node goes out of service, even in the middle of a request.
     ///
     /// # Errors
-    /// The outage has already begun, so the caller should not start its request.
+    /// This node is already disconnecting its clients, so the caller should not start its request.
     pub fn note_log_use(&self) -> Result<(), Outage> {
         let _already_set = self.has_used_log.set(());
         self.current().map_or(Ok(()), Err)
@@ -42,8 +45,8 @@ impl OutageWatch {
         if verdict.disconnects_clients && !self.is_in_process { verdict.outage().map(Outage) } else { None }
     }
 
-    /// Waits until this node goes out of service and disconnects its clients. A protocol that can tell its client the
-    /// reason calls this instead of [`Self::note_log_use`], and closes the connection itself.
+    /// Waits until a hung disk or a broken network makes this node disconnect its clients. AMQP, for example, uses this
+    /// to tell its client the reason before it closes the connection.
     pub async fn begun(&self) -> Outage {
         let mut verdict = self.verdict.clone();
         loop {
@@ -56,16 +59,16 @@ impl OutageWatch {
         }
     }
 
-    /// Waits until this node is out of service and the connection has used a replicated log. The listener then drops
-    /// the connection.
+    /// Waits until this client connection must be dropped: it has used replicated data, and a hung disk or a broken
+    /// network keeps this node from serving that data.
     pub(crate) async fn must_drop(&self) {
         self.has_used_log.wait().await;
         self.begun().await;
     }
 }
 
-/// Whether this node leaves `node` out of the addresses that it advertises, because `node` disconnects its clients.
-/// A node that still leads a Raft group stays listed, since clients expect an address for every leader.
+/// Whether to omit `node` from the broker addresses that clients receive, because it has failed and disconnects its
+/// clients. A node that still leads a Raft group stays listed, since clients expect an address for every leader.
 pub fn is_withdrawn(base: &Base, node: NodeId) -> bool {
     if !base.verdicts().of(node).disconnects_clients || base.verdicts().own().is_out_of_service {
         return false;

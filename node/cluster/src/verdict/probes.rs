@@ -1,6 +1,6 @@
 //! Tests the link to every other node with a request that is larger than one packet, which detects MTU problems. The
-//! response carries that node's report on its own health. A node whose peer port is blocked receives no heartbeats, so
-//! these responses are its only source of such reports.
+//! response carries that node's report on its own health. A node whose port for inter-node traffic is blocked receives
+//! no heartbeats, so these responses are its only source of such reports.
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -12,7 +12,8 @@ use node_base::peer::Peers;
 use node_base::peer::link::Failure;
 use node_base::router::{ProgressReport, Router};
 
-/// How many health checks (two per second) pass between a node's response and the next probe of that node.
+/// How many health checks (two per second) this node waits after another node's response before it tests that link
+/// again.
 const PAUSE_ROUNDS: u32 = 3;
 /// A node counts as unreachable after this many health checks (two per second) without a response to a probe.
 const UNREACHABLE_ROUNDS: u32 = 10;
@@ -22,14 +23,15 @@ pub(super) struct Probes(BTreeMap<NodeId, Probe>);
 
 #[derive(Default)]
 struct Probe {
-    /// The unanswered probe. It needs no timeout, because the link fails the request if its connection stays silent.
+    /// The request that is testing the link to a node. It needs no timeout of its own, because the transport fails all
+    /// requests on a connection that stays silent.
     in_flight: Option<BoxFuture<'static, Result<Bytes, Failure>>>,
     silent_rounds: u32,
 }
 
 impl Probes {
-    /// Collects responses, sends the probes that are due, and returns the unreachable nodes. Call it once per health
-    /// check, because it measures time by counting its calls.
+    /// Tests the links to the other nodes without blocking, and returns the nodes that have not responded for five
+    /// seconds. Call it exactly once per health check, because it measures time by counting its calls.
     pub(super) fn advance(&mut self, peers: &Peers, router: &Router) -> BTreeSet<NodeId> {
         let members: BTreeSet<NodeId> = peers.directory().members().iter().map(|member| member.node).collect();
         self.0.retain(|node, _| members.contains(node));

@@ -1,6 +1,7 @@
-//! Decides this node's verdict (healthy, slow, failed or out of service) from measurements, without any I/O. The rules
-//! run twice a second, and each run is a *round*. A verdict changes only after several consecutive rounds have
-//! contradicted it, which keeps leaders and clients from moving back and forth.
+//! Decides from measurements, without any I/O, whether this node is healthy, slow, failed (its disk hangs or its
+//! network is broken) or out of service (failed, and clients should use another node). The rules run twice a second,
+//! and each run is a *round*. The result changes only after several consecutive rounds have contradicted it, which
+//! keeps leaders and clients from moving back and forth.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::NodeId;
@@ -13,23 +14,24 @@ use super::survey::Survey;
 /// this node restarts.
 const NETWORK: Hysteresis = Hysteresis { begin_rounds: 8, end_rounds: 2 };
 const HUNG_DISK: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 4 };
-/// A slow node looks healthy as soon as it has given up its leaderships, so it must stay fast for a long time to
-/// recover.
+/// A slow node looks healthy as soon as it has given up its leaderships. It must therefore stay fast for 20 seconds
+/// before it may lead again, or the leaderships would move back and forth.
 const SLOWNESS: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 40 };
 const OUTAGE: Hysteresis = Hysteresis { begin_rounds: 3, end_rounds: 2 };
-/// When shared storage stalls, the nodes notice at different times. The first node to notice waits longer before it
-/// goes out of service, so that it learns whether the other nodes are affected too.
+/// When shared storage stalls, the nodes notice at different times. A node with a hung disk therefore waits longer
+/// before it sends its clients elsewhere, unless it knows that most other nodes have fast disks.
 const OUTAGE_AMONG_SLOW_NODES: Hysteresis = Hysteresis { begin_rounds: 15, ..OUTAGE };
-/// For how many health checks (two per second) a node that reaches no majority keeps its clients. Afterward it may go
-/// out of service, although it cannot know whether a healthier node exists.
+/// For how many health checks (two per second) a node that reaches no majority of the nodes keeps its clients. After
+/// that it may disconnect them, although it cannot know whether a healthier node exists.
 const ISOLATION_ROUNDS: u32 = 20;
 
-/// What this node observes about itself in one health check, in addition to the nodes' reports in the `Survey`.
+/// What one health check finds out locally: whether this node's disk hangs, and whether it reaches enough other nodes.
 #[derive(Clone, Copy)]
 pub(super) struct Observation {
     pub is_disk_hung: bool,
     pub heartbeats_reach_majority: bool,
-    /// Whether the network lets this node's clients use any replicated log.
+    /// Whether this node reaches a leader that can commit, in at least one replicated Raft group. If not, its clients
+    /// can get no work done.
     pub logs_work: bool,
 }
 
@@ -40,7 +42,7 @@ pub(super) struct Rules {
     slowness: ConfirmedFault,
     outage: ConfirmedFault,
     rounds_without_majority: u32,
-    /// For each pair of running nodes, the number of consecutive health checks in which the probes between them failed.
+    /// For each pair of running nodes that cannot reach each other, how many consecutive health checks have found that.
     unlinked_rounds: BTreeMap<[NodeId; 2], u32>,
 }
 
@@ -56,33 +58,34 @@ impl Rules {
         let slowness = self.slowness.update(slowness(survey), SLOWNESS);
         let failure = hung_disk.or(network);
 
-        // When an isolated node reconnects, its heartbeats work again before its link probes do. The node must not go
-        // out of service in between.
+        // When a network partition heals, heartbeats work again before the periodic link tests succeed. The node must
+        // not take that short gap for a failure and disconnect its clients.
         let is_reconnecting =
             network == Some(NodeFault::Isolated) && observation.heartbeats_reach_majority && !self.outage.is_active();
-        // The disk fault stays confirmed for a while after the hung write has completed. During that time it may keep
-        // the node out of service, but must not take the node out of service.
+        // A disk is still reported as hung for a few health checks after the stuck write has completed. A node that is
+        // already out of service stays so during that time, but a node that still serves clients keeps them.
         let is_disk_unusable = hung_disk.is_some() && (observation.is_disk_hung || self.outage.is_active());
         let serves_nothing = is_disk_unusable || !(observation.logs_work || is_reconnecting);
         let is_isolated = self.rounds_without_majority >= ISOLATION_ROUNDS && !planted::is(Bug::IsolationIgnored);
 
-        // Going out of service helps only if clients have a healthy majority to move to. An isolated node cannot know
-        // whether one exists, and assumes so after `ISOLATION_ROUNDS`.
+        // Disconnecting clients helps only if they have a healthy majority of nodes to move to. A node that reaches no
+        // majority cannot know whether one exists, and assumes so after ten seconds.
         let outage = failure.filter(|_| serves_nothing && (is_isolated || survey.has_healthy_majority()));
         let may_be_shared = is_disk_unusable && !is_isolated && !has_faster_majority(survey, NodeFault::DiskSlow);
         let outage = self.outage.update(outage, if may_be_shared { OUTAGE_AMONG_SLOW_NODES } else { OUTAGE });
         Verdict { fault: outage.or(failure).or(slowness), is_out_of_service: outage.is_some(), ..Verdict::default() }
     }
 
-    /// The pairs of running nodes whose probes keep failing.
+    /// Returns the pairs of running nodes between which the link has been broken, in either direction, for at least
+    /// four seconds.
     pub(super) fn failing_links(&self) -> BTreeSet<[NodeId; 2]> {
         let confirmed = self.unlinked_rounds.iter().filter(|(_, rounds)| **rounds >= NETWORK.begin_rounds);
         confirmed.map(|(pair, _)| *pair).collect()
     }
 }
 
-/// Returns the network fault that this node currently observes, if any. A node whose probes work in both directions
-/// with a majority has none.
+/// Diagnoses this node's network: its links drop large packets, its inter-node port is blocked, or it is isolated.
+/// Returns `None` if it can exchange large requests with a majority of the nodes in both directions.
 fn network_fault(survey: &Survey, observation: Observation) -> Option<NodeFault> {
     if survey.is_linked_to_majority() {
         None
@@ -97,7 +100,8 @@ fn network_fault(survey: &Survey, observation: Observation) -> Option<NodeFault>
     }
 }
 
-/// A node is slow only in comparison with a majority that is fast, so general overload is not a fault of any node.
+/// Returns whether this node's disk or CPU is too slow, if either is. That requires a majority of the nodes to be
+/// clearly faster, so an overload of the whole cluster is not blamed on any node.
 fn slowness(survey: &Survey) -> Option<NodeFault> {
     let fault = survey.reports.get(&survey.me)?.slowness()?;
     has_faster_majority(survey, fault).then_some(fault)

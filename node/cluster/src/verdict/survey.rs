@@ -7,7 +7,8 @@ use node_base::router::{NodeFault, ProgressReport};
 
 pub(super) struct Survey {
     pub me: NodeId,
-    /// The nodes that count toward a majority of the cluster.
+    /// The nodes from which a majority of the cluster is computed: all registered nodes, except those that are
+    /// decommissioned and stopped.
     pub nodes: BTreeSet<NodeId>,
     /// Each node's latest report on its own health, including this node's. A node that is down has none.
     pub reports: BTreeMap<NodeId, ProgressReport>,
@@ -18,7 +19,7 @@ impl Survey {
         self.nodes.iter().filter(|node| counts(**node)).count() > self.nodes.len() / 2
     }
 
-    /// Whether the probes that `from` sends to `to` succeed, as far as is known.
+    /// Whether node `from` can reach node `to`, according to its latest health report. True if it has sent no report.
     pub(super) fn can_send(&self, from: NodeId, to: NodeId) -> bool {
         self.reports.get(&from).is_none_or(|report| !report.unreachable.contains(&to))
     }
@@ -31,7 +32,7 @@ impl Survey {
         self.has_majority(|node| self.are_linked(self.me, node))
     }
 
-    /// The pairs of running nodes whose probes fail in either direction, each with the lower id first.
+    /// Returns the pairs of running nodes in which at least one cannot reach the other, each with the lower id first.
     pub(super) fn unlinked_pairs(&self) -> BTreeSet<[NodeId; 2]> {
         let mut pairs = BTreeSet::new();
         for (node, report) in &self.reports {
@@ -48,14 +49,15 @@ impl Survey {
         voters.iter().filter(|voter| stores(**voter)).count() > voters.len() / 2
     }
 
-    /// Whether a majority of the cluster works and communicates without this node.
+    /// Whether the other nodes could serve clients without this one: a majority of the cluster has not failed, and one
+    /// node of that majority has working links to the rest.
     pub(super) fn has_healthy_majority(&self) -> bool {
         let mut healthy = self.nodes.iter().filter(|node| self.is_healthy_peer(**node));
         healthy.any(|one| self.has_majority(|other| self.is_healthy_peer(other) && self.are_linked(*one, other)))
     }
 
-    /// The voter that should lead `group` in place of this node, if any could commit. The group id spreads the groups
-    /// over equally good voters.
+    /// Chooses the voter that replaces this faulty node as the leader of `group`, or `None` if no other voter could
+    /// commit. The group id breaks ties, so that the leaderships do not all go to one node.
     pub(super) fn successor(&self, group: GroupId, voters: &[NodeId], behind: &BTreeSet<NodeId>) -> Option<NodeId> {
         let mut able = voters.to_vec();
         able.retain(|voter| self.is_healthy_peer(*voter) && self.can_commit(*voter, voters));

@@ -1,4 +1,4 @@
-//! The verdicts of node 1 in small clusters.
+//! Tests when node 1 of a small cluster judges itself as slow, failed or unable to serve clients.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ const STALLED: Observation = Observation { logs_work: false, ..WORKING };
 const ALONE: Observation = Observation { heartbeats_reach_majority: false, ..STALLED };
 const HUNG: Observation = Observation { is_disk_hung: true, ..WORKING };
 
-/// A cluster of `nodes`. The first nodes have a report, each with the nodes that it cannot reach.
+/// Builds the health reports of a cluster of `nodes` nodes. Entry `i` of `unreachable` lists the nodes that node
+/// `i + 1` cannot reach. Nodes without an entry have sent no report.
 fn survey(nodes: u32, unreachable: &[&[u32]]) -> Survey {
     let report =
         |ids: &&[u32]| ProgressReport { unreachable: ids.iter().copied().map(NodeId).collect(), ..Default::default() };

@@ -1,5 +1,6 @@
-//! Decides whether an empty node may join: under a new node id, or in place of a node that has lost its data directory.
-//! Invariant: a replacement discards the node's replicas, so each of their groups needs a live majority without it.
+//! Decides whether a node with an empty data directory may join the cluster, either under a new node id or under the id
+//! of a node that has lost its data. In the second case all replicas of that node id are discarded, so each affected
+//! partition must have a live majority on other nodes.
 use model::controller::{self, Code, Command, Partition, Placing, Registration, Terms};
 use model::planted::{self, Bug};
 use model::{NodeId, ReplicaId};
@@ -11,7 +12,7 @@ use crate::Cluster;
 use crate::access::Permit;
 use crate::metadata::outcome;
 
-/// Why a node cannot join. Each text says what the operator can do.
+/// Why the cluster rejects a node that asks to join. Each error message says what the operator can do.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Rejection {
     #[error("its peer address {address} belongs to node {owner}. Correct `advertise.peer` or `listeners.peer`")]
@@ -63,8 +64,9 @@ async fn run(cluster: &Cluster, command: Command) -> Result<Result<(), controlle
     Ok(outcome::node(cluster.metadata().control(Permit::node(command)).await?.outcome)?.map(drop))
 }
 
-/// Returns the id of another live node that owns the joining node's peer address. If no live member has exactly that
-/// address, this function connects to it, which also detects a different name for a member's address.
+/// Returns the id of another live node that already uses the address which the joining node advertises for inter-node
+/// traffic. If no live member is listed with that address, connects to it, which detects a second host name for a
+/// member.
 async fn address_owner(cluster: &Cluster, joiner: &Member) -> Option<NodeId> {
     let members = cluster.peers.directory().members();
     let listed = members.iter().find(|member| member.address == joiner.address && cluster.is_alive(member.node));
@@ -79,8 +81,8 @@ async fn inquire(cluster: &Cluster, address: &str) -> Option<Hello> {
     cluster.peers.connector().inquire(address).await.ok().map(|testimony| testimony.hello)
 }
 
-/// Checks that an empty data directory may replace the registered one of `node`. The previous process must be gone, and
-/// each of its partitions must have a live majority without it.
+/// Checks that `node` may rejoin with an empty data directory. Its previous process must have stopped, and each
+/// partition with a replica on it must have a live majority on other nodes.
 async fn check_replacement(cluster: &Cluster, node: NodeId) -> Result<(), Rejection> {
     let registered = cluster.image().nodes.get(&node).map(|registered| registered.store);
     if let Some(address) = cluster.peers.directory().address(node)
@@ -93,8 +95,8 @@ async fn check_replacement(cluster: &Cluster, node: NodeId) -> Result<(), Reject
         return Err(Rejection::RecentlyHeard(node));
     }
 
-    // The controller's Raft group needs no majority check: without a majority, it cannot commit the replacement of the
-    // node's data directory anyway.
+    // Only the partitions are checked for a majority. If the controller's Raft group has none, it cannot commit the
+    // node's new registration anyway.
     let image = cluster.image();
     let mut partitions = image.groups_of_node(node);
     match partitions.find(|(_, _, partition)| !has_live_majority_without(cluster, partition, node)) {

@@ -1,5 +1,5 @@
-//! The server side of the bootstrap protocol. It responds to probes, accepts the creation of a new cluster from the
-//! initial node with the lowest id, and registers joining nodes.
+//! Responds to nodes that are creating or joining a cluster. This node tells them which cluster it belongs to, accepts
+//! the announcement of a new cluster that includes it, and registers joining nodes with the controller.
 use model::controller::Registration;
 use node_base::peer::directory::Registry;
 use node_base::peer::hello::Hello;
@@ -13,7 +13,7 @@ use super::{Bootstrap, Error, Roster};
 const REGISTRATION_BYTES_MAX: usize = 64 << 10;
 
 impl Bootstrap {
-    /// Handles a bootstrap request from another node.
+    /// Handles a request from a node that is looking for a cluster, announces a new one, or asks to join this one.
     ///
     /// # Errors
     /// The request is invalid or contradicts this node's state, or this node cannot serve it yet.
@@ -28,7 +28,8 @@ impl Bootstrap {
         }
     }
 
-    /// Builds the response to a probe: this node's cluster, if it has one, and the nodes that it has discovered.
+    /// Describes this node to a node that is looking for a cluster: this node's cluster, if it has one, and the nodes
+    /// that it has discovered so far.
     fn seen(&self) -> Seen {
         let me = self.me();
         let cluster = self.directory().cluster();
@@ -56,7 +57,7 @@ impl Bootstrap {
         if !named || founding.founders.len() != self.config.bootstrap_expect as usize {
             return Err(Error::NotFounder(me.node));
         }
-        // The initial node with the lowest id repeats its announcement after every restart, so log only the first one.
+        // The node that created the cluster announces it again after every restart, so log only the first announcement.
         if self.directory().cluster().is_none() {
             tracing::info!(
                 cluster = founding.cluster,
@@ -67,8 +68,8 @@ impl Bootstrap {
         self.begin(founding)
     }
 
-    /// Records a new cluster in the data directory. The directory's `storage.version` is raised before the membership
-    /// is stored, because the controller's first log entry may already need that version.
+    /// Records on disk that this node is an initial node of a new cluster. The cluster's on-disk format version is
+    /// recorded first, because the controller's first log entry may already need that format.
     pub(super) fn begin(&self, founding: &Founding) -> Result<(), Error> {
         self.raise_storage(founding.storage)?;
         self.decide(Roster::founded(&self.me(), founding))

@@ -1,6 +1,6 @@
 //! The roster is one durable record in the data directory. It says which cluster the directory belongs to, and how the
-//! node starts its replica of the controller. This file also stores the directory's `storage.version`, and the mark
-//! that forbids further use of the directory.
+//! node starts its replica of the controller. This file also records the directory's on-disk format version, and can
+//! mark the directory as unusable, for example because it is an outdated copy.
 use model::ReplicaId;
 use node_base::peer::directory::Member;
 use node_base::peer::messages::{Founding, Joined};
@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Bootstrap, Error};
 
-/// The parameters with which this node starts its replica of the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerStart {
     /// The id of this node's replica in the controller's Raft group.
@@ -17,7 +16,8 @@ pub struct ControllerStart {
     pub founders: Option<Vec<ReplicaId>>,
 }
 
-/// The cluster membership that a data directory has recorded.
+/// The record on disk that says which cluster a data directory belongs to. With it, a restarted node finds the other
+/// members without joining again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
     pub cluster: String,
@@ -45,7 +45,8 @@ impl Roster {
         Self { cluster, replica, founders: Vec::new(), members }
     }
 
-    /// Returns the parameters with which this node starts its replica of the controller.
+    /// Returns this node's replica id in the controller's Raft group, and that group's initial voters if this node was
+    /// one of them.
     pub fn start(&self) -> ControllerStart {
         let mut founders: Vec<ReplicaId> =
             self.founders.iter().map(|founder| ReplicaId::new(founder.node, 1)).collect();
@@ -55,13 +56,14 @@ impl Roster {
 }
 
 impl Bootstrap {
-    /// Permanently marks this data directory as unusable, and records the reason.
+    /// Marks this data directory as unusable, for example because it is an outdated copy or another process runs under
+    /// the same node id. Later attempts to start a node from the directory fail with `reason`.
     pub fn condemn(&self, reason: &str) -> Result<(), storage::Error> {
         storage::identity::condemn(self.engine.as_ref(), reason)
     }
 
-    /// Records in the data directory that it uses this level of `storage.version`. Versions that do not support the
-    /// level then cannot open the directory or connect to this node.
+    /// Raises the on-disk format version (`storage.version`) of the data directory to `level`. Releases that do not
+    /// support that format can then neither open the directory nor connect to this node.
     ///
     /// # Errors
     /// The storage engine fails.
@@ -73,8 +75,8 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Stores `roster` durably, and wakes the task that waits for this node to become a member. Storing it again has no
-    /// effect. Fails if the data directory already has a roster with another cluster id or other initial nodes.
+    /// Records on disk which cluster this node belongs to, and wakes the startup task that waits for that. Repeating
+    /// the call has no effect. Fails if the disk already records another cluster id or other initial nodes.
     pub(super) fn decide(&self, roster: Roster) -> Result<(), Error> {
         let mut state = self.state.lock();
         match &state.roster {

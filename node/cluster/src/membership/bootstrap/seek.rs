@@ -23,8 +23,8 @@ use crate::Cluster;
 
 /// The delay before a node that is not in a cluster yet probes its seed addresses again.
 const ROUND: Duration = Duration::from_millis(150);
-/// The delay before this node tries again after the cluster has rejected it. Most rejections need an operator, but a
-/// node that lost its data directory is accepted as soon as its previous process counts as gone.
+/// The delay before this node asks to join again after the cluster has rejected it. Retrying helps a node that lost its
+/// data directory: it is accepted once its previous process has sent no heartbeats for long enough.
 const REFUSED_ROUND: Duration = Duration::from_secs(1);
 /// How often this node asks the other nodes for the members' addresses while it knows no controller leader.
 const REFRESH: Duration = Duration::from_secs(1);
@@ -44,8 +44,7 @@ impl Bootstrap {
                 return Ok(roster);
             }
             let round = match self.round().await {
-                // Another initial node made this node a member while it probed its seeds, so the failed attempt does
-                // not matter.
+                // The error does not matter: meanwhile, another node has created a cluster with this node as a member.
                 Err(_) if self.state.lock().roster.is_some() => continue,
                 round => round?,
             };
@@ -57,8 +56,8 @@ impl Bootstrap {
                     self.membership.send_replace(Membership::Refused(reason));
                     REFUSED_ROUND
                 }
-                // The membership is on disk, and the next iteration returns it. The node reports itself as a member
-                // only later, once its copy of the metadata is current.
+                // This node has just joined or created a cluster. Do not report it as a member yet: that happens only
+                // once its copy of the cluster's metadata is current.
                 Membership::Member => continue,
                 other => {
                     self.membership.send_replace(other);
@@ -69,7 +68,7 @@ impl Bootstrap {
         }
     }
 
-    /// Probes the seeds once, and acts on their responses.
+    /// Makes one attempt to join or create a cluster, by asking each configured seed node which cluster it belongs to.
     async fn round(&self) -> Result<Membership, Error> {
         let others = self.others();
         if others.is_empty() && self.config.bootstrap_expect == 1 {
@@ -82,11 +81,12 @@ impl Bootstrap {
         })
     }
 
-    /// Joins a cluster, creates one or keeps waiting, depending on the responses of the seeds.
+    /// Joins the cluster of any seed node that has one. If none has, creates a cluster or keeps waiting for the other
+    /// initial nodes.
     async fn act_on_probes(&self, answers: Vec<(String, Seen)>) -> Result<Membership, Error> {
         if let Some((address, seen)) = answers.iter().find(|(_, seen)| seen.cluster.is_some()) {
             return match seen.founding.as_ref().filter(|founding| self.is_founder(founding)) {
-                // This node is an initial node of the seed's cluster, but has not received the announcement yet.
+                // The seed node's cluster was created with this node as a member, so this node need not ask to join.
                 Some(founding) => self.take_part(founding).map(|()| Membership::Member),
                 None => self.join(address, seen).await,
             };
@@ -107,22 +107,23 @@ impl Bootstrap {
         founding.founders.iter().any(|founder| founder.node == me.node && founder.store == me.store)
     }
 
-    /// Returns the addresses of the seeds, except this node's own.
+    /// Returns the addresses in the `seeds` setting, except this node's own.
     fn others(&self) -> Vec<String> {
         let me = self.me().address;
         let bound = format!("{}:{}", self.config.listeners.peer.bind.ip(), self.ports.peer);
         self.config.seeds.iter().filter(|seed| **seed != me && **seed != bound).cloned().collect()
     }
 
-    /// Probes all `addresses`, and returns the responses and one error message. A rejection is reported in preference
-    /// to an unreachable seed, because it tells the operator more.
+    /// Asks the nodes at `addresses` which cluster they belong to. Returns their responses, and one error message for
+    /// the operator if any request failed. A rejection is reported in preference to an unreachable node.
     async fn probe(&self, addresses: &[String]) -> (Vec<(String, Seen)>, Option<String>) {
         let asked = addresses.iter().map(|address| async move {
             match self.peers.bootstrap(address, &BootstrapRequest::Probe).await {
                 Ok((hello, BootstrapResponse::Seen(mut seen), mine)) if hello.node != self.directory().node() => {
                     self.state.lock().my_ip = Some(mine);
                     self.tell_address();
-                    // Take the seed's identity from the handshake, and keep the address that has just worked.
+                    // Trust the node id from the connection's handshake, not the one in the response. Keep the address
+                    // that was dialed, because it is known to work.
                     seen.me = Member { node: hello.node, store: hello.store, address: address.clone() };
                     Ok(Some((address.clone(), seen)))
                 }
@@ -170,7 +171,7 @@ impl Bootstrap {
             )));
         }
 
-        // The cluster starts at the highest `storage.version` that all initial nodes support.
+        // The new cluster uses the newest on-disk format version that all its initial nodes support.
         let members = sees.values().map(|seen| seen.me.clone()).chain([me]).collect();
         let known = sees.values().map(|seen| seen.storage).chain([self.directory().formats().storage]);
         self.found(members, known.min().unwrap_or_default()).map(|()| Membership::Member)
@@ -183,8 +184,8 @@ impl Bootstrap {
         self.begin(&Founding { cluster, founders, storage })
     }
 
-    /// Announces the new cluster until every other initial node has stored it. Does nothing unless this node is the
-    /// initial node with the lowest id.
+    /// Tells the other initial nodes that the cluster has been created, and retries until each has stored its
+    /// membership. Only the initial node with the lowest id does this; on other nodes the call returns at once.
     pub async fn tell_founders(self: Arc<Self>, roster: Roster) {
         let me = self.directory().node();
         if roster.founders.iter().map(|founder| founder.node).min() != Some(me) {
@@ -236,9 +237,9 @@ impl Bootstrap {
         }
     }
 
-    /// Asks the other nodes for the current members and their addresses, whenever this node receives no metadata from a
-    /// controller leader. The addresses may have changed, or all voters that this node knows may have been replaced.
-    /// This also applies while a disaster recovery has frozen this node's controller replica. Never returns.
+    /// Helps a node that has lost contact with the controller's leader to find the cluster again, for example after the
+    /// other nodes' addresses have changed. While no metadata arrives from a leader, asks the seeds and the known
+    /// members for the current addresses once a second. Never returns.
     pub async fn refresh_members(self: Arc<Self>) {
         loop {
             sleep(REFRESH).await;
