@@ -1,9 +1,9 @@
 //! Tracks, limits and closes the client connections of all protocols.
 //!
-//! Operators need one list of clients, and limits must apply across protocols, so each node keeps a single registry. A
-//! listener takes a slot under the node's connection limit, and registers the connection when it accepts it. The
-//! protocol handler then records the login, the client's name and its AMQP channels (`channels`). The limits per user
-//! and per virtual host count the entries of this node's registry. Ordinary requests do not take the registry's lock:
+//! Operators need one list of clients, and limits must apply across protocols, so each node keeps a single registry of
+//! its open connections. A listener checks the node's connection limit, and registers each connection that it accepts.
+//! The protocol handler then records the login, the client's name and its AMQP channels (`channels`). The limits per
+//! user and per virtual host count only this node's connections. Ordinary requests do not take the registry's lock:
 //! traffic is counted per connection, and added to the user's metrics periodically (`user_metrics`).
 //!
 //! An entry is removed when its `RegisteredConnection` is dropped, or when the node closes the connection. Nothing here
@@ -37,25 +37,30 @@ use crate::access::{Access, Caller, Throttle};
 pub use channels::ListedChannel;
 pub use clients::BlockedConnections;
 
-/// How often connections are checked for deleted virtual hosts.
+/// How often the node looks for AMQP connections whose virtual host has been deleted, in order to close them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a connection's byte counters are sampled. A reported rate covers between one and two such intervals.
+/// How often a connection's totals of bytes sent and received are sampled. The bytes per second that operators see are
+/// an average over one to two such intervals.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum length of a client's name. Longer names are truncated.
+/// The maximum length in bytes of the name that a client gives its connection, such as a Kafka client id. Longer names
+/// are truncated.
 pub const CLIENT_NAME_BYTES_MAX: usize = 1_024;
-/// The client property under which the connection's name is stored, for every protocol.
+/// The key of the AMQP client property that holds a client's self-chosen name. The names of clients of other protocols
+/// are stored under the same key.
 const NAME: &str = "connection_name";
 
 struct Registry {
     places: Arc<Semaphore>,
     last: AtomicU64,
-    /// How many AMQP connections have finished their handshake.
+    /// How many AMQP connections have completed their handshake since this node started, including those that have
+    /// closed.
     amqp_opened: AtomicU64,
     open: Mutex<BTreeMap<u64, Open>>,
     rejections: LogLimit,
 }
 
-/// The registry's entry for one open connection.
+/// What this node tracks about one open client connection, in order to list it for operators, count its traffic and
+/// close it.
 struct Open {
     report: ClientReport,
     channels: ChannelList,
@@ -64,7 +69,8 @@ struct Open {
     meter: Arc<ByteMeter>,
     throttle: Throttle,
     user_metrics: UserMetrics,
-    /// The older of two samples of the byte counters. Traffic rates cover the time from this sample to the present.
+    /// The connection's byte totals at the second most recent sampling. Its bytes per second are computed from then
+    /// until the present.
     older: Sample,
     newer: Sample,
     close: oneshot::Sender<String>,
@@ -113,7 +119,8 @@ pub enum LimitReached {
     Channels { user: String, limit: u64 },
 }
 
-/// A protocol handler's handle on its entry in the connection registry. Dropping the handle removes the entry.
+/// The handle through which the code that serves a client connection records the client's user, name and channels.
+/// Dropping the handle removes the connection from this node's list of open connections.
 pub struct RegisteredConnection {
     connections: Connections,
     number: u64,
@@ -127,8 +134,8 @@ impl RegisteredConnection {
         self.number
     }
 
-    /// Returns the throttle that enforces the client's quotas. It switches quotas when the user or the client name
-    /// changes.
+    /// Returns the rate limiter that delays this connection when it exceeds a client quota. Quotas are set per user and
+    /// client id, so the limiter switches quotas when either changes.
     pub fn throttle(&self) -> &Throttle {
         &self.throttle
     }
@@ -137,7 +144,8 @@ impl RegisteredConnection {
         &self.outage
     }
 
-    /// Runs `work` on the connection's registry entry. Returns `None` if the node has already closed the connection.
+    /// Runs a closure on this connection's entry in the node's list of open connections, under the list's lock. Returns
+    /// `None` if the node has already closed the connection.
     fn with<T>(&self, work: impl FnOnce(&mut Open) -> T) -> Option<T> {
         self.connections.registry.open.lock().get_mut(&self.number).map(work)
     }
@@ -146,7 +154,7 @@ impl RegisteredConnection {
     /// for a protocol without virtual hosts.
     ///
     /// # Errors
-    /// The user or the virtual host has reached its connection limit. The registry entry is then unchanged.
+    /// The user or the virtual host has reached its connection limit. The login is then not recorded.
     pub fn note_login(&self, caller: &Caller, vhost: &str) -> Result<(), LimitReached> {
         let user = caller.principal.name();
         let quotas = self.connections.base.image().quotas().clone();
@@ -199,12 +207,14 @@ impl RegisteredConnection {
         self.throttle.set_client_id(&self.name().unwrap_or_default());
     }
 
-    /// The name that the client has given itself.
+    /// Returns the name that the client has given its connection, such as a Kafka client id or AMQP's
+    /// `connection_name`.
     pub fn name(&self) -> Option<String> {
         self.with(|open| open.report.connection.client.get(NAME).cloned()).flatten()
     }
 
-    /// Sets the client's name, which is also its client id for quotas. An empty name removes the name.
+    /// Records the name that a client gives its connection. Quotas that are set per client id match this name. An empty
+    /// name removes the name.
     pub fn set_name(&self, name: &str) {
         let name = &name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)];
         self.throttle.set_client_id(name);
@@ -242,19 +252,21 @@ impl RegisteredConnection {
         reason
     }
 
-    /// Records that the connection has published a message. From then on, an alarm about low disk space blocks the
-    /// connection.
+    /// Records that the connection has published a message. As in RabbitMQ, only such connections are listed as blocked
+    /// while a node is low on disk space.
     pub fn note_publish(&self) {
         self.with(|open| open.has_published = true);
     }
 
-    /// Records whether a disk quota blocks the connection.
+    /// Records whether the connection's publishing is paused because a quota on stored bytes is reached, so that
+    /// operators see the connection as blocked.
     pub fn set_waits_for_disk_quota(&self, waits: bool) {
         self.with(|open| open.waits_for_disk_quota = waits);
     }
 
-    /// Waits until the node closes the connection, and returns the reason. A protocol handler that calls this method
-    /// must close the socket itself. Without the call, the listener drops the socket. Call this method only once.
+    /// Waits until the node wants this connection closed, for example at an operator's request, and returns the reason.
+    /// The caller can then tell the client why, and must close the socket itself. If this method is never called, the
+    /// socket is simply dropped. Call it only once.
     pub fn closed(&self) -> impl Future<Output = String> + use<> {
         let (close, closed) = oneshot::channel();
         self.with(|open| open.close = close);
@@ -281,7 +293,7 @@ impl Registry {
     }
 }
 
-/// Holds this node's connection registry, and lists the connections of all nodes.
+/// Tracks this node's open client connections of all protocols, and gathers those of the other nodes for operators.
 #[derive(Clone)]
 pub struct Connections {
     base: Arc<Base>,
@@ -301,14 +313,15 @@ impl Connections {
         (self.registry.amqp_opened.load(Ordering::Relaxed), open as u64)
     }
 
-    /// Reserves a slot for one more client connection. Returns `None` if this node has `limits.connections_max`
-    /// already.
+    /// Counts one more client connection toward this node's limit, `limits.connections_max`, until the returned permit
+    /// is dropped. Returns `None` if the limit is reached.
     pub fn take_slot(&self) -> Option<OwnedSemaphorePermit> {
         self.registry.places.clone().try_acquire_owned().ok()
     }
 
-    /// Registers a new connection and starts counting its bytes. When the node closes the connection, the returned
-    /// receiver gets the reason, unless the protocol handler has called [`RegisteredConnection::closed`].
+    /// Adds an accepted client connection to this node's list, and starts counting its bytes. The returned receiver
+    /// gets a reason when the node wants the connection closed, unless the code that serves the connection waits for
+    /// that itself with [`RegisteredConnection::closed`].
     pub fn register(
         &self,
         protocol: ListenerLabel,
@@ -367,7 +380,7 @@ impl Connections {
         }
     }
 
-    /// The connections of this node, of all protocols.
+    /// Lists the client connections of all protocols that are open on this node, with their traffic.
     #[doc(hidden)]
     pub fn clients_here(&self) -> Vec<ClientReport> {
         let now = Instant::now();
@@ -379,14 +392,15 @@ impl Connections {
         self.registry.open.lock().values().map(report).collect()
     }
 
-    /// The AMQP connections of this node.
+    /// Lists the AMQP connections on this node that have completed their handshake.
     #[doc(hidden)]
     pub fn connections_here(&self) -> Vec<ConnectionReport> {
         let open = self.registry.open.lock();
         open.values().filter(|open| open.report.is_open_amqp()).map(Open::connection).collect()
     }
 
-    /// Returns the names of this node's connections that a disk alarm or a disk quota blocks.
+    /// Returns the names of this node's connections that may not publish, because a node is low on disk space or a
+    /// quota on stored bytes is reached.
     #[doc(hidden)]
     pub fn blocked_here(&self) -> Vec<String> {
         let is_alarm = !self.base.disk_alarms().is_empty();
@@ -422,7 +436,8 @@ impl Connections {
         }
     }
 
-    /// Closes the connection called `name` if it is on this node and of the kind that `scope` selects.
+    /// Closes the client connection with this name (`client address -> node address`) if it is on this node, and
+    /// returns whether it did. `scope` can restrict the search to AMQP connections.
     #[doc(hidden)]
     pub fn close_connection_here(&self, scope: ClientScope, name: &str, why: &str) -> bool {
         let is_named = |_: &u64, open: &mut Open| open.report.connection.name == name && scope.has(&open.report);

@@ -1,12 +1,13 @@
 //! Decides whether this node is ready to serve clients, as `/readyz` reports it.
 //!
 //! Load balancers and rolling restarts rely on readiness, so it must wait for a restarted node to catch up, but must
-//! not change with every election. A node is ready if it is a cluster member, reaches a controller majority, is not out
-//! of service (see `verdict`), and has no broken replica. After a start, each replica must also reach a commit index
-//! that its leader had after that start. Later partition elections and backlogs leave the node ready.
+//! not change with every election. A node is ready if it is a cluster member, reaches a majority of the controller's
+//! voters, has not taken itself out of service after a disk or network fault (`verdict`), and has no damaged or stopped
+//! replica. After a start, each replica must also reach a commit index that its leader had after that start. Later
+//! partition elections and backlogs leave the node ready.
 //!
-//! A node that is not ready reports the reason, and does nothing else about it here. `log` writes changes of the node's
-//! condition to the log. This file also reports the node's version and resource usage to other nodes.
+//! A node that is not ready only reports the reason. The submodule `log` logs events such as a lost quorum. This file
+//! also reports the node's version and resource usage to other nodes.
 mod log;
 
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use tokio::time::Instant;
 use crate::access::Access;
 use crate::{Metadata, Readiness};
 
-/// The advice for an operator about a quarantined replica: a damaged one that has stopped taking part in Raft.
+/// The advice that an operator gets when a node is not ready because one of its replicas is damaged and has stopped
+/// taking part in Raft.
 const RECOVERY: &str =
     "the replica is rebuilt automatically when all other replicas are in sync, so keep their nodes running";
 /// How long the controller may have no leader, although a majority is reachable, before this node becomes unready.
@@ -36,21 +38,26 @@ const ELECTION: Duration = Duration::from_secs(3);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_LEADER: &str = "no leader";
 const CATCHING_UP: &str = "catching up";
-/// The value of [`Progress::next`] once all replicas have caught up.
+/// Stands in for the id of the first lagging Raft group once all replicas on this node have caught up after its start.
 const CAUGHT_UP: u32 = u32::MAX;
 
-/// The state that readiness checks keep between calls.
+/// What one readiness check remembers for the next: how far this node's replicas have caught up since its start, and
+/// how long elections have lasted.
 #[derive(Default)]
 struct Progress {
-    /// The id of the first Raft group that has not caught up since this node started.
+    /// The lowest id of a Raft group whose replica on this node has not caught up with its leader since the node
+    /// started.
     next: AtomicU32,
-    /// Since when the Raft group that the readiness check waits for (`next`) has had no leader.
+    /// The time since which a starting node has waited for the first of its lagging Raft groups to elect a leader.
+    /// `None` if the node is not waiting for an election.
     leaderless_since: Mutex<Option<Instant>>,
-    /// When the controller last had a leader.
+    /// When this node last saw the controller with a leader. The node stays ready for a few seconds after that, so that
+    /// a short election does not remove it from a load balancer.
     led: Mutex<Option<Instant>>,
 }
 
-/// Reports whether this node can serve clients, and logs why it cannot.
+/// Decides whether this node is ready for client traffic, and logs events such as an unreachable node or a lost
+/// controller quorum.
 #[derive(Clone)]
 pub struct Health {
     base: Arc<Base>,
@@ -66,10 +73,11 @@ impl Health {
         Self { base, access, metadata, progress: Arc::default(), nacks: Arc::default() }
     }
 
-    /// Reports whether this node can serve clients, and the reason if it cannot.
+    /// Returns the result for the HTTP endpoint `/readyz`: whether this node is ready for client traffic, and if not, a
+    /// reason such as a replica that is still catching up.
     pub fn readiness(&self) -> Readiness {
-        // Clone the membership to release its read lock. `Access::lack` takes the same lock, and would deadlock behind
-        // a waiting writer.
+        // Copy this node's membership state so that its read lock is released at once. The security check below takes
+        // the same lock, and would deadlock if a writer were waiting in between.
         let membership = self.base.membership.borrow().clone();
         let reason = match &membership {
             _ if self.base.is_stopping() => Some("this node is stopping".to_owned()),
@@ -91,16 +99,16 @@ impl Health {
         };
         let Some(reason) = reason else { return Readiness { ready: true, reason: String::new() } };
 
-        // If this node's data directory has been replaced, or conflicts with another node's, that is the likely reason
-        // why the node is not ready, so report it too. A conflict alone does not make a node unready, because the
-        // majority of the nodes continues to serve.
+        // A node is often unready because it runs on the wrong data directory: one that the cluster has replaced, or an
+        // old copy, such as a restored disk snapshot. Add any sign of that to the reason. Such a sign alone does not
+        // make a node unready, because the majority of the nodes continues to serve.
         let replacement = self.base.peers.directory().replacement();
         let reasons: Vec<String> = replacement.into_iter().chain([reason]).chain(self.forks()).collect();
         Readiness { ready: false, reason: reasons.join("; ") }
     }
 
-    /// Returns a message for each node whose data directory conflicts with this node's. The message says which of the
-    /// two directories is an old copy.
+    /// Returns a message for each node whose data directory contradicts this node's, which happens when one of the two
+    /// was restored from an old copy. The message says which one is the old copy.
     pub fn forks(&self) -> Vec<String> {
         self.base.peers.directory().forks()
     }
@@ -110,13 +118,15 @@ impl Health {
         !self.base.is_alive(node) && self.base.router.cut_from(node).is_empty()
     }
 
-    /// Whether `node` is alive, but its process pauses repeatedly.
+    /// Whether `node` still sends heartbeats, but its process has recently been frozen several times, as happens on an
+    /// overloaded machine.
     pub fn stalls(&self, node: NodeId) -> bool {
         let slack = self.base.router.peer(node).map_or_else(|| self.base.router.slack(), |peer| peer.slack);
         self.base.is_alive(node) && !slack.is_zero()
     }
 
-    /// Returns the controller voters that this node cannot reach, if the reachable ones are not a majority.
+    /// If this node cannot reach a majority of the controller's voters, returns the unreachable ones. Otherwise returns
+    /// `None`.
     pub fn missing_majority(&self) -> Option<Vec<NodeId>> {
         let voters = self.base.router.controller()?.status_now().voters;
         let nodes = voters.iter().map(|voter| voter.node());
@@ -124,8 +134,9 @@ impl Health {
         (!missing.is_empty() && missing.len() * 2 >= voters.len()).then_some(missing)
     }
 
-    /// Returns why this node cannot use the controller, if it cannot. Call it once a second: it records when the
-    /// controller last had a leader, in order to tolerate a short election.
+    /// Returns why this node cannot make metadata changes: its controller replica is not running, or the controller has
+    /// no quorum or no leader. Call it once a second: it records when the controller last had a leader, so that a short
+    /// election is not reported.
     pub(super) fn controller_fault(&self) -> Option<String> {
         let Some(controller) = self.base.router.controller() else {
             return Some("the controller replica on this node is not running".to_owned());
@@ -148,7 +159,8 @@ impl Health {
         led.is_none_or(|led| led.elapsed() >= ELECTION).then(|| "controller: no leader".to_owned())
     }
 
-    /// Describes the first replica on this node that is quarantined, has stopped or has failed to open.
+    /// Returns a message that names a partition whose replica on this node is damaged, has stopped or has failed to
+    /// open. Returns `None` if there is no such replica.
     fn broken_replica(&self) -> Option<String> {
         self.base.image().groups_of_node(self.base.node_id()).find_map(|(topic, index, partition)| {
             let group = partition.group;
@@ -164,9 +176,9 @@ impl Health {
         })
     }
 
-    /// Returns what this node still waits for after its start, or `None` once all replicas have caught up. Replicas
-    /// open in the order of their group ids, so each call resumes at the first group that was lagging in the previous
-    /// call.
+    /// Names a replica that has not caught up with its leader since this node started, or returns `None` once all have.
+    /// Replicas open in the order of their Raft group ids, so each call resumes at the group that lagged in the
+    /// previous call.
     fn starting(&self) -> Option<String> {
         let next = &self.progress.next;
         let from = next.load(Ordering::Relaxed);
@@ -193,13 +205,15 @@ impl Health {
         lagging.map(|(_, why)| why)
     }
 
-    /// Returns the first local replica, starting at group `from`, that is lagging at this moment, and the reason.
+    /// Finds the first replica on this node, in the order of Raft group ids starting at `from`, that is not running,
+    /// has no leader or has committed entries left to apply. Returns its group id and the reason.
     pub fn first_lagging(&self, from: GroupId) -> Option<(GroupId, String)> {
         self.find_lagging(from, |group, raft| current_lag(&self.base, group, raft))
     }
 
-    /// Returns the first local replica, starting at group `from`, that is not running or that `check` reports as
-    /// lagging, and the reason. The controller's replica is always checked.
+    /// Finds the first replica on this node, in the order of Raft group ids starting at `from`, that is not running or
+    /// that the callback `check` reports as behind. Returns its group id and the reason. The controller's replica is
+    /// always checked first.
     fn find_lagging(
         &self,
         from: GroupId,
@@ -248,7 +262,8 @@ impl Health {
     }
 }
 
-/// Returns why a replica lags, based only on the commit index that the replica itself knows.
+/// Returns "no leader" if a replica knows no leader although a majority of its Raft group is up, or "catching up" if it
+/// has not applied all entries that it knows to be committed.
 fn current_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'static str> {
     let mark = raft.mark();
     if mark.leader.is_none() && !base.is_majority_down(group) {
@@ -257,8 +272,8 @@ fn current_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'stat
     (mark.applied < mark.committed).then_some(CATCHING_UP)
 }
 
-/// Returns why a replica may lack entries that were committed before this node started, or `None` if the node need not
-/// wait for that replica.
+/// Decides whether a starting node must stay unready because a replica may lack entries that were committed before the
+/// start. Returns the reason, "catching up" or "no leader", or `None` if the node need not wait.
 fn startup_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'static str> {
     let router = &base.router;
     let mark = raft.mark();
@@ -275,8 +290,8 @@ fn startup_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'stat
         return None;
     }
 
-    // A replica remembers its leader across a restart, so only a leader's current announcement proves that the group
-    // has one.
+    // After a restart, a replica still remembers its previous leader, which may be gone. So the Raft group counts as
+    // having a leader only if this node leads it, or if a reachable node currently announces that it does.
     let is_reached = |node: NodeId| router.reaches(node) && !router.cut_from(node).contains(&router.node());
     let is_led = raft.status_now().leads() || (router.claim(group).is_some() && leader.node.is_some_and(is_reached));
     if base.is_majority_down(group) {
@@ -288,7 +303,6 @@ fn startup_lag(base: &Base, group: GroupId, raft: &raft::Group) -> Option<&'stat
     }
 }
 
-/// Formats the readiness reason for a missing controller quorum.
 fn no_majority(missing: &[NodeId]) -> String {
     let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
     format!("no controller quorum: {} cannot be reached", missing.join(" and "))

@@ -1,8 +1,9 @@
 //! The cluster as one node sees and changes it: metadata, membership, leadership, replica moves, logs and access
 //! control. This crate knows no consumer groups, queues or protocols.
 //!
-//! [`access`] authenticates callers and issues the permits that every service requires. [`log`] appends and reads
-//! records, and [`listening`] accepts client connections. [`Cluster`] assembles the other components:
+//! [`access`] authenticates clients and issues *permits*: values that prove that an authorization check has passed.
+//! [`log`] appends and reads records, and [`listening`] accepts client connections. [`Cluster`] assembles the other
+//! components:
 //!
 //! | directory | job |
 //! | --- | --- |
@@ -72,11 +73,11 @@ pub use settings::{ClusterSettings, ConfigIntake, Setting, SettingChanged, Setti
 pub use topics::Topics;
 pub use verdict::{Judge, Outage, OutageWatch, is_withdrawn};
 
-/// This node's handle on the cluster; cheap to clone.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
-/// A permit to change the cluster's nodes, leaders and replicas. It proves that the caller may alter the cluster.
+/// Proof that a user has the `Alter` permission on the cluster. Administrative actions, such as closing a client's
+/// connection, are methods of this type, so they cannot be called without that check.
 pub type ClusterAdmin = Permit<Alter, Cluster>;
 
 struct Inner {
@@ -187,12 +188,12 @@ impl Cluster {
         &self.0.health
     }
 
-    /// Reports whether this node can serve clients, and the reason if it cannot.
     pub fn readiness(&self) -> Readiness {
         self.health().readiness()
     }
 
-    /// Authorizes `caller` to administer the cluster.
+    /// Checks that the requesting user may administer the cluster, and returns the value through which administrative
+    /// actions are called.
     ///
     /// # Errors
     /// The caller lacks the `Alter` permission on the cluster.

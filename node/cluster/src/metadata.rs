@@ -2,9 +2,9 @@
 //!
 //! The controller is the Raft group that stores the cluster's metadata, as in KRaft. Only its leader can accept a
 //! command, but a client may be connected to any node. `Metadata::control` therefore proposes the command locally if
-//! this node is the leader, and otherwise forwards it. The leader tells the command which nodes to avoid (`placement`),
-//! checks the metadata size limit, and appends the command to its log. The caller gets the reply only once this node's
-//! *image*, its local copy of the metadata, contains the change, so a client reads its own writes.
+//! this node is the leader, and otherwise forwards it. The leader adds the list of nodes that must get no new replicas
+//! (`placement`), checks the metadata size limit, and appends the command to its log. The caller gets the reply only
+//! once this node's *image*, its local copy of the metadata, contains the change, so a client reads its own writes.
 //!
 //! A command that was not appended is retried until a deadline. If the leader fails or the reply is lost, the command
 //! may have been applied. It is then retried only if it is idempotent; otherwise the caller gets a timeout.
@@ -54,8 +54,8 @@ const RETRY: Duration = Duration::from_millis(50);
 /// The maximum size of an encoded reply from the controller.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// The controller leader's running estimate of the metadata size, including uncommitted commands. It is valid for one
-/// Raft term.
+/// The controller leader's estimate of how large the cluster's metadata will be once the pending commands commit. The
+/// leader uses it to enforce the metadata size limit, and resets it in each Raft term.
 #[derive(Default)]
 struct ImageSize {
     term: u64,
@@ -66,11 +66,13 @@ struct ImageSize {
 enum Attempt {
     /// The command was not appended to the controller's log, so a retry is safe.
     Again,
-    /// The command may or may not have been applied. The string gives the cause, for the log.
+    /// The controller may or may not have applied the command, for example because the connection to its leader broke.
+    /// The string gives the cause, which is logged.
     Unknown(String),
 }
 
-/// Proposes metadata changes to the controller, from any node.
+/// Sends changes of the cluster's metadata, such as a new topic or user, to the controller's leader, whichever node
+/// that is.
 #[derive(Clone)]
 pub struct Metadata {
     base: Arc<Base>,
@@ -85,8 +87,8 @@ impl Metadata {
         Self { base, access, producer_ids: Arc::default(), image_size: Arc::default() }
     }
 
-    /// Runs a command on the controller's leader, and waits until this node's metadata image contains the change. An
-    /// idempotent command is retried if its reply is lost.
+    /// Runs a command on the controller's leader, and waits until this node's copy of the metadata contains the change.
+    /// An idempotent command is retried if its reply is lost.
     ///
     /// # Errors
     /// No leader responded before the deadline, or the outcome is unknown. If the controller rejects the command, the
@@ -98,9 +100,9 @@ impl Metadata {
             if let Command::CreateTopics(create) = &mut command {
                 self.make_three_of_two(create);
             }
-            // The controller's leader may run an older release that cannot decode the command, so the sender checks
-            // that the cluster's `storage.version` allows it. That version never decreases, so the check still holds on
-            // arrival.
+            // During a rolling upgrade, the controller's leader may be unable to decode a new kind of command. So check
+            // first that the cluster-wide format version (`storage.version`) allows the command. That version never
+            // decreases, so the check still holds when the command arrives.
             if let Err(rejection) = self.require(command.level()).await {
                 let outcome = command.refused(&rejection.to_string());
                 return Ok(controller::Reply { version: self.base.image().version, outcome });
@@ -131,14 +133,16 @@ impl Metadata {
         })
     }
 
-    /// Proposes the command locally if `leader` is this node, and otherwise forwards it to `leader`.
+    /// Proposes a metadata change to the controller's Raft group if this node is its leader, and otherwise forwards the
+    /// change to the leader.
     async fn attempt(&self, leader: NodeId, command: &Command, encoded: Bytes) -> Result<controller::Reply, Attempt> {
         if leader == self.base.node_id() {
             return self.propose(encoded).await;
         }
 
-        // A leader that runs an older release may be unable to decode a command that raises `storage.version`, so check
-        // before sending it.
+        // A controller leader that runs an older release may be unable to decode a command that raises the cluster-wide
+        // format version (`storage.version`). Reject such a command here if the leader is not known to support the new
+        // version.
         if let Some(rejection) = self.reject_unsupported_upgrade(command, &self.base.image(), std::iter::once(leader)) {
             return Ok(rejection);
         }
@@ -150,7 +154,8 @@ impl Metadata {
         }
     }
 
-    /// Runs a command that another node has forwarded to this node, and returns the encoded reply.
+    /// Commits a metadata change that another node has forwarded to this node as the controller's leader, and returns
+    /// the encoded reply.
     ///
     /// # Errors
     /// This node does not lead the controller or is busy, so nothing has changed; or the outcome is unknown.
@@ -172,7 +177,8 @@ impl Metadata {
             return Ok(rejection);
         }
 
-        // The leader writes its view of dead nodes into the command, so that all replicas compute the same placement.
+        // The controller's leader writes the list of nodes that it considers dead into the command, so that every
+        // controller replica chooses the same nodes for new partitions when it applies the command.
         let command = placement::avoid_failed_nodes(command.on(self.terms(&image)), &image, &self.base.router);
         let growth = match self.admit(&command, encoded.len(), &image, group.status_now().term) {
             Ok(growth) => growth,
@@ -182,8 +188,9 @@ impl Metadata {
         let body = storage::codec::encode(&command);
         let payload = Payload::command(Tag::Controller, self.base.clock.wall_ms(), body);
         let (proposing, image_size) = (group.propose(vec![payload]), self.image_size.clone());
-        // The bytes that the command reserves under the metadata size limit must stay reserved until Raft decides the
-        // command, even if the caller stops waiting. A separate task therefore releases them.
+        // A pending command counts toward the size limit of the cluster's metadata until Raft commits or rejects it. A
+        // separate task waits for that result and releases the reserved bytes, because the caller may stop waiting
+        // earlier.
         let decided = tokio::spawn(async move {
             let decided = proposing.await;
             image_size.lock().tally.landed(growth);
@@ -195,16 +202,16 @@ impl Metadata {
                 other => Err(Attempt::Unknown(format!("unexpected reply {other:?}"))),
             },
             Some(Err(ProposeError::NotLeader { .. } | ProposeError::Busy)) => Err(Attempt::Again),
-            // This node has not reached the `storage.version` that the command needs. The sender has seen that version
-            // already, so a retry will soon succeed.
+            // This node does not know yet that the cluster has reached the format version (`storage.version`) that the
+            // command needs. The node that sent the command has seen that version, so a retry will soon succeed.
             Some(Err(ProposeError::Level(_))) => Err(Attempt::Again),
             Some(Err(error)) => Err(Attempt::Unknown(error.to_string())),
             None => Err(Attempt::Unknown(format!("Raft group {} returned no result", GroupId::CONTROLLER))),
         }
     }
 
-    /// Checks a command against the size limits of a request and of the metadata. Returns the bytes that are reserved
-    /// for the command, which are the most that it can add, or else the rejection.
+    /// Rejects a controller command that is too large, or that could grow the cluster's metadata beyond its size limit.
+    /// Otherwise reserves the most bytes that the command can add to the metadata, and returns that number.
     fn admit(&self, command: &Command, bytes: usize, image: &Image, term: u64) -> Result<usize, Outcome> {
         if bytes > limits::COMMAND_BYTES_MAX {
             let most = limits::COMMAND_BYTES_MAX >> 20;
@@ -219,16 +226,16 @@ impl Metadata {
         image.size().admit(command, &mut image_size.tally)
     }
 
-    /// Returns the inputs for replica placement that are not in the metadata: the nodes that this node considers dead,
-    /// and its limit of replicas per node.
+    /// Returns what the controller needs, besides the metadata, to choose nodes for new replicas: the nodes that this
+    /// node considers dead, and the configured maximum number of replicas per node.
     pub fn terms(&self, image: &Image) -> Terms {
         let dead = image.nodes.keys().copied().filter(|node| self.base.router.is_given_up(*node)).collect();
         let replicas_per_node_max = u32::try_from(self.base.config.limits.partitions_max).unwrap_or(u32::MAX);
         Terms { dead, replicas_per_node_max }
     }
 
-    /// Waits briefly until every live node has applied metadata `version`. An application that has made a change may
-    /// use it right away through a connection to another node.
+    /// Waits up to half a second until every live node has applied the metadata up to `version`. A client that has
+    /// created a topic, for example, can then use it right away through another node.
     pub async fn await_on_all_nodes(&self, version: u64) {
         let _known = self.base.call_all(AwaitImage { version }).await;
     }
@@ -269,12 +276,13 @@ impl Permit<IdempotentWrite, Cluster> {
     }
 }
 
-/// Whether a command is idempotent: a retry has no further effect and gets the same reply. `image` is the metadata from
-/// before the first attempt.
+/// Whether a controller command can safely be sent again after its reply was lost: the retry has no further effect and
+/// gets the same reply. `image` is the cluster's metadata from before the first attempt.
 fn may_repeat(command: &Command, image: &Image) -> bool {
     match command {
-        // Retrying a deletion could delete a queue, exchange, policy or virtual host that was created again in the
-        // meantime. A queue that is declared again on an existing topic even has the same topic id.
+        // Retrying a deletion could delete a queue, exchange, policy or virtual host that a client has created again in
+        // the meantime. A queue's deletion is safe to retry only if it names the id of the topic that stores the queue,
+        // and deletes that topic too: a new queue then has another topic id.
         Command::Topology(command) => match &command.change {
             TopologyChange::DeleteQueue { topic, .. } => {
                 topic.is_some_and(|topic| image.queue_of_topic(topic).is_none_or(|queue| queue.made_topic))
@@ -284,7 +292,8 @@ fn may_repeat(command: &Command, image: &Image) -> bool {
             }
             _ => true,
         },
-        // Retrying a progress update that adds replica moves to an operation would add them twice.
+        // A progress update can add replica moves to a running operation, such as a rebalance. A retry would add those
+        // moves twice.
         Command::Operate(Operate::Progress(progress)) => progress.more.is_empty(),
         // Retrying the cancellation of a reassignment would find nothing to cancel, or cancel a later reassignment.
         Command::Place { what: Placing::AlterReplicas(alter), .. } => {

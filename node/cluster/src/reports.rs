@@ -1,14 +1,14 @@
-//! The plain data types in which the components describe nodes, Raft groups, replicas and readiness. The doc comments
-//! of the types that derive `ToSchema` are published in the OpenAPI document.
+//! The data types of status reports: the state of nodes and Raft groups, the disk usage of replicas, and whether a node
+//! is ready for clients. The doc comments of the types that derive `ToSchema` are published in the OpenAPI document.
 use std::collections::BTreeMap;
 
 use model::ids::{GroupId, NodeId, PartitionIndex};
 
-/// A pseudo config that holds the node's admin address. Kafka's DescribeConfigs returns it only to a request that asks
-/// for no other config.
+/// The name of a read-only broker config through which a tool that knows only a node's Kafka address finds the node's
+/// HTTP admin address. Kafka's DescribeConfigs returns it only to a request that asks for no other config.
 pub const ADMIN_ADDRESS_CONFIG: &str = "flotilla.admin.address";
 
-/// Selects one of a node's listeners.
+/// One of the ports on which a node listens: for a client protocol, for the HTTP admin API, or for other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerKind {
     Kafka,
@@ -172,36 +172,37 @@ pub struct LogDir {
     pub total_bytes: i64,
     /// Free bytes of the volume, -1 if unknown.
     pub usable_bytes: i64,
-    /// The replicas that are stored in this directory.
     pub replicas: Vec<DirEntry>,
 }
 
 /// The result of a request to create a topic automatically, when a client first uses its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCreation {
-    /// The topic will exist soon; the client retries.
+    /// The topic is queued for creation. The client retries its request until the topic exists.
     Pending,
-    /// A rate limit or the limit of waiting topics was reached. Nothing was queued, and the client retries.
+    /// The topic was not queued for creation, because clients are creating topics too fast or too many topics are
+    /// queued already. The client must ask again.
     Later,
-    /// The controller rejected the name recently, or the node is at its limit of replicas.
+    /// The topic will not be created: the controller rejected a topic of this name within the last few seconds, or this
+    /// node already hosts the maximum number of partition replicas.
     Refused,
     /// Automatic topic creation is disabled (`auto.create.topics.enable`).
     Disabled,
-    /// The caller may not create this topic.
+    /// The client's user lacks the `Create` permission for the topic.
     Forbidden,
 }
 
-/// The result of a node's readiness check.
+/// Whether a node is ready for client traffic, as its HTTP endpoint `/readyz` tells load balancers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Readiness {
-    /// Whether the node can serve.
     pub ready: bool,
-    /// Why the node is not ready.
+    /// Why the node cannot serve clients, such as "controller: no leader". Empty if the node is ready.
     pub reason: String,
 }
 
 impl ListenerKind {
-    /// The listener's name in a node's registration.
+    /// Returns the key, such as `kafka`, under which the cluster's metadata stores a node's address for this kind of
+    /// port.
     pub const fn name(self) -> &'static str {
         match self {
             ListenerKind::Kafka => "kafka",

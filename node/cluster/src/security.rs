@@ -6,8 +6,8 @@
 //! asks every node for the clients that would be rejected, and fails if there are any, unless the operator forces the
 //! change. `authorization` does the same for missing permissions.
 //!
-//! A node that does not confirm a change does not make the request fail. The result lists it as *lagging*, because it
-//! may still enforce the previous settings.
+//! A request succeeds even if some node does not confirm that it has applied the change. The result lists such a node
+//! as *lagging*, because it may still enforce the previous settings.
 //!
 //! Invariants: only an administrator can change security, even while authorization is disabled. No credential is stored
 //! while an unauthenticated machine could join the cluster and read it.
@@ -42,7 +42,8 @@ pub enum SecurityError {
     Access(#[from] access::AccessError),
     #[error(transparent)]
     Refused(#[from] controller::Error),
-    /// Each entry names a client that would be rejected, or a node that did not report its clients.
+    /// Requiring TLS or authentication would lock out current clients. Each string describes one such client, or a node
+    /// that did not report its clients.
     #[error(
         "this change would reject clients that were connected within the last minute: reconfigure them first, or \
          use --force"
@@ -66,7 +67,8 @@ pub enum SecuritySwitch {
     Login,
 }
 
-/// The state that an operator requests for a security requirement (TLS or authentication).
+/// What an operator asks for when changing whether clients must use TLS, or must authenticate: off, on, on by force, or
+/// a dry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwitchChange {
     Off,
@@ -77,15 +79,16 @@ pub enum SwitchChange {
     Try,
 }
 
-/// The outcome of a batch of security changes.
+/// The controller's results for a request that changes several users, ACLs or other security settings at once.
 pub struct Secured {
-    /// The result of each change, in the order of the request.
+    /// Whether the controller accepted each security change, in the order of the request.
     pub results: Vec<Result<(), controller::Error>>,
-    /// The nodes that have not confirmed the changes, and may still enforce the previous settings.
+    /// The nodes that have not confirmed that they applied the security changes. Such a node may still accept an old
+    /// password, for example.
     pub lagging: Vec<NodeId>,
 }
 
-/// Changes users, permissions, the certificate authority and the security switches.
+/// Changes users, permissions, the cluster's certificate authority, and whether clients must use TLS and authenticate.
 #[derive(Clone)]
 pub struct ClusterSecurity {
     base: Arc<Base>,
@@ -99,7 +102,8 @@ impl ClusterSecurity {
         Self { base, access, metadata, connections }
     }
 
-    /// Applies or rejects each change independently, and waits for the other nodes to apply the result.
+    /// Makes a batch of security changes, such as adding users or ACLs, and waits for all nodes to apply them. The
+    /// controller accepts or rejects each change independently.
     ///
     /// # Errors
     /// An error means that no change was made, unless the controller's reply was lost.
@@ -116,7 +120,8 @@ impl ClusterSecurity {
             if let SecurityChange::PutGrant(grant) = change {
                 check_expressions(grant)?;
 
-                // Compiling a grant's regular expressions takes CPU time, so let other tasks run between grants.
+                // Validating a RabbitMQ-style permission compiles its regular expressions, which takes CPU time, so let
+                // other tasks run before the next one.
                 tokio::task::yield_now().await;
             }
         }
@@ -142,7 +147,8 @@ impl ClusterSecurity {
         Ok(Secured { results, lagging })
     }
 
-    /// Applies one security change, and returns the nodes that have not confirmed it.
+    /// Makes one security change, such as adding a user, and returns the nodes that have not confirmed that they
+    /// applied it.
     ///
     /// # Errors
     /// The change is rejected, or the controller does not respond.
@@ -150,7 +156,8 @@ impl ClusterSecurity {
         self.secure_all(caller, vec![change]).await
     }
 
-    /// Applies each security change independently, and returns the nodes that have not confirmed the changes.
+    /// Makes several security changes, such as adding ACLs, and returns the nodes that have not confirmed that they
+    /// applied them. The changes are not atomic.
     ///
     /// # Errors
     /// Returns the first rejection, in which case the other changes may have been applied. Also fails if the controller
@@ -165,8 +172,8 @@ impl ClusterSecurity {
         Ok(lagging)
     }
 
-    /// Copies the users in this node's `amqp.users` setting into the cluster, as operators with all permissions in
-    /// every virtual host. Skips `guest` and existing users, and returns the names of the copied users.
+    /// Creates a cluster-wide user for each user in this node's `amqp.users` setting, with the `operator` role and all
+    /// permissions in every virtual host. Skips `guest` and existing users, and returns the names of the created users.
     ///
     /// # Errors
     /// See [`Self::secure`]. Also fails if the controller rejects a user.
@@ -195,7 +202,8 @@ impl ClusterSecurity {
         Ok(adopted)
     }
 
-    /// Creates the cluster's first certificate authority.
+    /// Creates the cluster's built-in certificate authority, which signs the TLS certificates of the nodes. Returns the
+    /// nodes that have not confirmed that they know it.
     ///
     /// # Errors
     /// See [`Self::secure_one`].
@@ -203,7 +211,8 @@ impl ClusterSecurity {
         self.secure_one(caller, SecurityChange::FirstAuthority(self.access.new_authority()?)).await
     }
 
-    /// Takes the next step of a CA rotation: the first call adds a new CA, and the second call switches to it.
+    /// Replaces the cluster's certificate authority in two calls. The first call creates the new authority while the
+    /// old one stays in use, and the second call makes the new one current.
     ///
     /// # Errors
     /// See [`Self::secure_one`].
@@ -215,8 +224,9 @@ impl ClusterSecurity {
         self.secure_one(caller, change).await
     }
 
-    /// Checks that all nodes are configured for requiring TLS or authentication. Returns a description of each client
-    /// that would be rejected, and of each node that did not respond.
+    /// Describes each client that would be locked out if TLS or authentication became mandatory, and each node that did
+    /// not report its clients. Fails if a node lacks the certificate (for TLS) or the secret shared between nodes (for
+    /// authentication).
     pub(super) async fn would_reject(
         &self,
         caller: &Caller,
@@ -231,7 +241,8 @@ impl ClusterSecurity {
                 |node| !node.has_certificate,
                 |nodes| format!("there is no certificate on {nodes}: run `flotilla tls init`, or set tls.certificate"),
             )?,
-            // A single node needs no cluster secret, because it can reject all connections to its peer port.
+            // Nodes authenticate each other with a shared secret. A one-node cluster needs none, because it can reject
+            // all connections to its inter-node port.
             SecuritySwitch::Login => reject_nodes(
                 &reports,
                 |node| !node.is_peer_port_locked && image.nodes.len() > 1,
@@ -254,11 +265,13 @@ impl ClusterSecurity {
         Ok(refused)
     }
 
-    /// Enables or disables the requirement for TLS or authentication. Returns the nodes that have not confirmed it.
+    /// Sets whether clients must use TLS, or must authenticate. Returns the nodes that have not confirmed that they
+    /// applied the change.
     ///
     /// # Errors
-    /// See [`Self::secure_one`]. `On` and `Try` fail with `WouldRefuse` if current clients would be rejected. Enabling
-    /// also fails if a node lacks the certificate or the cluster secret that the requirement needs.
+    /// See [`Self::secure_one`]. Unless it is forced, enabling fails if current clients would be locked out, and so
+    /// does a dry run. Enabling also fails if a node lacks the TLS certificate or the `cluster.secret` that the
+    /// requirement needs.
     pub async fn set_switch(
         &self,
         caller: &Caller,
@@ -285,7 +298,8 @@ impl ClusterSecurity {
     /// Checks that `caller` can change security settings.
     ///
     /// # Errors
-    /// The caller is not an administrator, this node is not a member yet, or `storage.version` is below 4.
+    /// The caller is not an administrator, this node has not joined the cluster yet, or the cluster-wide format version
+    /// (`storage.version`) is below 4 and so cannot store security settings.
     pub async fn may_secure(&self, caller: &Caller) -> Result<(), SecurityError> {
         if !self.access.has_acl_to_alter_cluster(caller) {
             self.access.require(caller, RequiredAccess::ADMINISTER).await?;
@@ -294,8 +308,8 @@ impl ClusterSecurity {
         Ok(self.metadata.require(Level::V4).await.map_err(|too_low| policy(too_low.to_string()))?)
     }
 
-    /// Checks that no node accepts unauthenticated peers from other machines. Such a peer would receive all
-    /// credentials.
+    /// Checks that no node lets another machine connect to its inter-node port without the cluster's shared secret.
+    /// Such a machine could join the cluster and would receive all stored credentials.
     #[doc(hidden)]
     pub async fn check_peer_ports(&self) -> Result<(), controller::Error> {
         let mut reports = self.base.call_each(requests::Security {}).await;
@@ -332,7 +346,8 @@ fn stores_credential(change: &SecurityChange) -> bool {
     )
 }
 
-/// Fails if `unfit` is true for any node. `why` builds the error message from the names of those nodes.
+/// Returns a policy violation error if any node's security setup matches the predicate `unfit`, for example because the
+/// node has no TLS certificate. `why` builds the message from the names of those nodes.
 fn reject_nodes(
     reports: &BTreeMap<NodeId, NodeSecurity>,
     unfit: impl Fn(&NodeSecurity) -> bool,

@@ -1,9 +1,9 @@
 //! Lists and changes dynamic configs and client quotas.
 //!
 //! Configs are stored in the controller, for the cluster, a node, a topic or a group. The operator's tools use this
-//! component, and Kafka's config APIs read and change the same values. Reads use this node's metadata image. A change
-//! is first normalized (`intake`), then authorized and sent to the controller, which validates the values. If one key
-//! is rejected, none of the request's keys change. After a timeout, the change may still have been made.
+//! component, and Kafka's config APIs read and change the same values. Reads use this node's copy of the metadata. A
+//! change is first normalized (`intake`), then authorized and sent to the controller, which validates the values. If
+//! one key is rejected, none of the request's keys change. After a timeout, the change may still have been made.
 //!
 //! Quotas (`quotas`) are stored in the controller too, but each quota change succeeds or fails independently.
 mod intake;
@@ -78,7 +78,7 @@ pub struct SettingChanged {
     pub after: Option<String>,
 }
 
-/// Lists and changes the cluster's settings and quotas.
+/// Lists and changes client quotas, and the configs that can be changed without a restart, such as `retention.ms`.
 #[derive(Clone)]
 pub struct ClusterSettings {
     base: Arc<Base>,
@@ -141,7 +141,8 @@ impl ClusterSettings {
         self.change_configs(caller, resource, change.set, change.unset, change.dry_run).await
     }
 
-    /// Changes the configs of any resource, and returns the configs whose value has changed.
+    /// Sets and unsets configs of the cluster, a node, a topic or a consumer group, and returns the configs whose value
+    /// has changed.
     ///
     /// # Errors
     /// See [`Self::change`].
@@ -165,8 +166,8 @@ impl ClusterSettings {
         let mut ops = Vec::new();
         for op in set.chain(unset) {
             let op = intake.op(&resource, op)?;
-            // Kafka's protocol accepts any broker config name. Here a person typed the name, so an unknown one is
-            // rejected as a typo, unless it is already stored.
+            // Kafka's config APIs accept unknown broker config names, but this request comes from an operator's tool.
+            // An unknown name is probably a typo, so reject it unless the cluster already stores that name.
             if resource.is_broker() && resource.key(&op.key).is_none() && !before.contains_key(&op.key) {
                 let message = unknown_setting(&op.key);
                 return Err(MetadataChangeError::Refused(controller::Error { code: Code::InvalidConfig, message }));

@@ -1,9 +1,9 @@
 //! Creates and deletes topics, either on an operator's request or automatically on first use.
 //!
-//! For an explicit request, `Topics` normalizes the topic's configs, authorizes the caller, and sends the command to
-//! the controller within the caller's mutation quota. It then waits briefly until all live nodes know the change, so
-//! that the client can use the topic through any node. A rejection or a timeout is returned to the caller; after a
-//! timeout, the change may still have been made.
+//! For an explicit request, `Topics` normalizes the topic's configs, checks the client's permissions, waits for its
+//! `controller_mutation_rate` quota, and sends the command to the controller. It then waits briefly until all live
+//! nodes know the change, so that the client can use the topic through any node. A rejection or a timeout is returned
+//! to the caller; after a timeout, the change may still have been made.
 //!
 //! Automatic creation (`auto_create`) runs in the background, and relies on the client to retry.
 
@@ -22,7 +22,6 @@ use crate::access::{Access, Caller, Run};
 use crate::metadata::outcome;
 use crate::{ClusterSettings, Metadata, MetadataChangeError};
 
-/// Creates and deletes topics.
 #[derive(Clone)]
 pub struct Topics {
     base: Arc<Base>,

@@ -1,5 +1,5 @@
-//! Lists the AMQP channels of a connection for operators. Each channel keeps its own entry up to date, so a listing
-//! never waits for a blocked channel. A channel is listed until its [`ListedChannel`] is dropped.
+//! Lists the AMQP channels of a connection for operators, like `rabbitmqctl list_channels`. Each channel writes its
+//! state to a shared report and the listing only reads those reports, so it never waits for a blocked channel.
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
@@ -7,7 +7,8 @@ use model::GroupId;
 use node_base::rpc::channels::ChannelReport;
 use parking_lot::{Mutex, MutexGuard};
 
-/// The channels of one connection by number. The entry of a closed channel stays empty until its number is used again.
+/// The status reports of one AMQP connection's channels, by channel number. A closed channel leaves a dead weak
+/// reference here until its number is used again.
 #[derive(Default)]
 pub(super) struct ChannelList(BTreeMap<u16, Weak<Mutex<ChannelReport>>>);
 
@@ -33,7 +34,8 @@ impl ChannelList {
         self.0.values().filter(|channel| channel.strong_count() > 0).count()
     }
 
-    /// Reports all channels. With `queue`, reports only the consumers of that queue, and the channels that have any.
+    /// Returns the status of each open AMQP channel of the connection. If `queue` is given, returns only the channels
+    /// that consume from that queue, and omits their other consumers.
     pub(super) fn reports(&self, queue: Option<GroupId>) -> Vec<ChannelReport> {
         let mut reports = Vec::new();
         for listed in self.0.values().filter_map(Weak::upgrade).map(ListedChannel) {

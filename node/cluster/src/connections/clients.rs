@@ -1,5 +1,5 @@
-//! Lists and closes the client connections of the whole cluster, by sending a request to every node. A node that does
-//! not respond does not make a listing fail: `Gathered` carries a warning that names it.
+//! Lists and closes the client connections of the whole cluster, by sending a request to every node. If a node does not
+//! respond, the listing still succeeds, with a warning that names that node.
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
@@ -26,10 +26,12 @@ impl ClusterAdmin {
     }
 }
 
-/// The AMQP connections that cannot publish because of a disk alarm or a disk quota.
+/// The AMQP connections whose publishing is paused, because a node is low on disk space or because a quota on stored
+/// bytes is reached.
 pub struct BlockedConnections {
     pub names: BTreeSet<String>,
-    /// Whether a node is low on disk space. Connections outside `names` are then blocked as soon as they publish.
+    /// Whether any node is low on disk space. As in RabbitMQ, every AMQP connection is then blocked as soon as it
+    /// publishes, even if it is not listed as blocked yet.
     pub is_alarm: bool,
 }
 
@@ -69,7 +71,8 @@ impl Connections {
         Gathered { rows, lacks }
     }
 
-    /// The AMQP connections that a disk alarm or a disk quota blocks; `None` if neither is in effect.
+    /// Asks all nodes which AMQP connections may not publish because disk space is low or a quota on stored bytes is
+    /// reached. Returns `None` if no node is low on space and no such quota is reached.
     pub async fn blocked(&self) -> Option<BlockedConnections> {
         let is_alarm = !self.base.disk_alarms().is_empty();
         if !is_alarm && !self.base.disk_quotas().is_any_reached() {

@@ -1,5 +1,6 @@
-//! Adds a connection's traffic and throttle time to its user's metrics periodically, so that requests never touch the
-//! shared counters. Each byte and each delay is added exactly once; the remainder is added when the connection ends.
+//! Periodically adds a connection's bytes sent and received, and the time for which quotas have delayed it, to the
+//! metrics of its user. Requests therefore never contend for the counters that all of a user's connections share. Each
+//! byte and each delay is added exactly once; the remainder is added when the connection ends.
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -35,7 +36,8 @@ impl UserMetrics {
         self.user = Some(user);
     }
 
-    /// Adds the traffic and throttle time since the previous call to the user's counters.
+    /// Adds the bytes that the connection has transferred since the previous call, and the time for which quotas have
+    /// delayed it, to its user's metrics.
     pub(super) fn add_new(&mut self) {
         let Some(user) = &self.user else { return };
         let now = Totals {

@@ -33,7 +33,8 @@ impl Health {
             // A readiness check visits every replica, which is too costly to repeat each second once the node is ready.
             was_ready = was_ready || self.log_readiness(&waits);
 
-            // This call records when the controller last had a leader, which later readiness checks need.
+            // Called only for its side effect: it records when the controller last had a leader, so that a readiness
+            // check can tell a short election from a lasting loss of the leader.
             let _noted = self.controller_fault();
             self.log_nodes(&mut down);
             self.log_majority(&down, &mut minority);
@@ -44,7 +45,8 @@ impl Health {
         }
     }
 
-    /// Warns about the topics with two replicas that are not in `known`, and returns all topics with two replicas.
+    /// Warns once about each topic that has only two replicas, because such a topic is unavailable while either is
+    /// down. `known` holds the topics that were already reported, and the result replaces it in the next call.
     fn log_two_replicas(&self, known: BTreeSet<String>) -> BTreeSet<String> {
         let all = self.metadata.topics_with_replicas(2);
         let new: Vec<String> = all.iter().filter(|topic| !known.contains(*topic)).cloned().collect();
@@ -91,8 +93,9 @@ impl Health {
         }
     }
 
-    /// Logs the loss and the return of the controller quorum. `minority` limits the rate of the warning, and is set
-    /// while this node reaches no majority of the voters and at least one missing voter is in `down`.
+    /// Logs when this node loses contact with a majority of the controller's voters, and when it regains contact. The
+    /// warning needs at least one unreachable voter that was already logged as down. `minority` limits how often the
+    /// warning repeats, and is `None` while there is nothing to warn about.
     fn log_majority(&self, down: &BTreeSet<NodeId>, minority: &mut Option<LogLimit>) {
         let missing = self.missing_majority().filter(|missing| missing.iter().any(|node| down.contains(node)));
         let missing: Vec<u32> = missing.iter().flatten().map(|node| node.0).collect();

@@ -6,7 +6,8 @@ use crate::access::Forbidden;
 /// Why a change of settings, features or topics failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataChangeError {
-    /// The request is invalid, or the controller has rejected it.
+    /// The requested change is invalid, for example because it names an unknown config key or a topic that already
+    /// exists.
     #[error(transparent)]
     Refused(#[from] controller::Error),
     #[error("the controller did not respond: {0}")]

@@ -1,9 +1,9 @@
 //! Lists and changes the cluster's feature levels, as Kafka's UpdateFeatures does.
 //!
-//! The feature `storage.version`, also called the *storage level*, determines which stored formats the nodes may write
-//! (ADR 016). This file sets that level in a new cluster, and lets other components check it before they use a newer
-//! format. Invariant: an upgrade raises the level only after every registered node has told the controller's leader
-//! that it supports the new level.
+//! The feature `storage.version`, also called the *storage level*, is the cluster-wide format version, like Kafka's
+//! `metadata.version`. It determines which stored formats the nodes may write (ADR 016). This file sets that level in a
+//! new cluster, and lets other components check it before they use a newer format. Invariant: an upgrade raises the
+//! level only after every registered node has told the controller's leader that it supports the new level.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,9 +23,10 @@ use super::{Metadata, outcome};
 use crate::MetadataChangeError;
 use crate::access::{Caller, Permit, Run};
 
-/// The delay between two attempts to set the initial `storage.version` of a new cluster.
+/// The delay between two attempts to set a new cluster's initial format version (the feature `storage.version`).
 const RETRY: Duration = Duration::from_millis(200);
-/// How long a request waits for this node's metadata to reach the `storage.version` recorded in its data directory.
+/// How long a request on a starting node waits for the node's copy of the metadata to catch up with the format version
+/// (`storage.version`) that its data directory has recorded.
 const LEVEL_WAIT: Duration = Duration::from_secs(5);
 
 /// A feature whose level applies to the whole cluster.
@@ -52,7 +53,8 @@ pub struct FeatureChange {
 }
 
 impl Metadata {
-    /// Lists all features with their current and supported levels.
+    /// Lists the cluster's versioned features, such as `storage.version`, with their current and supported levels, as
+    /// `kafka-features.sh describe` does.
     pub fn features(&self) -> Vec<FeatureReport> {
         let image = self.base.image();
         let report = |feature: model::controller::Feature| FeatureReport {
@@ -64,7 +66,8 @@ impl Metadata {
         FEATURES.into_iter().map(report).collect()
     }
 
-    /// Sets feature levels and returns all features.
+    /// Sets the levels of cluster-wide features, as Kafka's UpdateFeatures does, and returns all features with their
+    /// resulting levels.
     ///
     /// # Errors
     /// The caller lacks permission, a feature or a level is rejected, or the controller cannot be reached.
@@ -82,13 +85,15 @@ impl Metadata {
         Ok(self.features())
     }
 
-    /// Raises a new cluster to the `storage.version` that all its initial nodes support, and retries until that
-    /// succeeds. From level 4 on, the same command applies the initial security settings.
+    /// Sets a new cluster's format version (`storage.version`) to `level`, which all its initial nodes support, and
+    /// retries until that succeeds. From version 4 on, the same controller command stores the initial users and
+    /// security settings.
     pub async fn begin_storage(self, level: i16) {
         while self.base.image().feature(STORAGE_VERSION) < level {
             let begun = if level >= Level::V4.number() {
-                // Only a cluster with initial credentials starts with streams enabled. In other clusters, the queue
-                // type `stream` creates an ordinary queue by default.
+                // Only a cluster that is bootstrapped with `cluster.initial_credentials` starts with RabbitMQ-style
+                // streams enabled. In other clusters, declaring a queue with `x-queue-type: stream` creates an ordinary
+                // queue by default.
                 let streams = level >= Level::V6.number() && !self.access.settings().initial_credentials.is_empty();
                 let first = FirstLevel { level, security: self.first_security(level), streams };
                 self.control(Permit::node(Command::Begin(Named(first))))
@@ -106,15 +111,16 @@ impl Metadata {
         }
     }
 
-    /// Waits briefly, after a start, until this node's metadata reaches the `storage.version` recorded in its data
-    /// directory.
+    /// Waits briefly until a starting node's copy of the metadata shows the format version (`storage.version`) that its
+    /// data directory has recorded, or at least version 4. Until then, the node may reject requests that the cluster
+    /// supports.
     pub async fn await_level(&self) {
         let _or_lower = self.require(Level::V4).await;
     }
 
-    /// Checks that the cluster's `storage.version` is at least `level`. In a new cluster or on a starting node, the
-    /// metadata image briefly shows a lower level than the data directory, so the check waits for the image before it
-    /// fails.
+    /// Checks that the cluster-wide format version (`storage.version`) is at least `level`. On a starting node, the
+    /// local copy of the metadata can briefly show an older version than the node has recorded on disk, so the check
+    /// waits a few seconds for that copy to catch up before it fails.
     pub async fn require(&self, level: Level) -> Result<(), LevelTooLow> {
         let awaited = self.base.peers.directory().storage().min(level.number());
         let mut images = self.base.image_watch();
@@ -124,14 +130,14 @@ impl Metadata {
         self.base.image().require(level)
     }
 
-    /// Whether `storage.version` is at least 3. Callers use this to choose a fallback for lower versions. Features of
-    /// later versions have no fallback: their commands are rejected below the version that they need.
+    /// Whether the cluster-wide format version (`storage.version`) is at least 3. If it is not, callers send an older
+    /// form of their command, for example one that creates a virtual host without its description.
     pub async fn has_level3(&self) -> bool {
         self.require(Level::V3).await.is_ok()
     }
 
-    /// Returns a rejection if `command` raises `storage.version` to a level that one of `nodes` is not known to
-    /// support.
+    /// Rejects a command that raises the cluster-wide format version (`storage.version`) unless each of `nodes` has
+    /// reported that its release supports the new version. Returns `None` if the command may proceed.
     pub(super) fn reject_unsupported_upgrade(
         &self,
         command: &Command,
@@ -139,8 +145,8 @@ impl Metadata {
         nodes: impl Iterator<Item = NodeId>,
     ) -> Option<Reply> {
         let Command::Upgrade(update) = command else { return None };
-        // Require support for at least `storage.version` 2, because older nodes cannot decode the upgrade command at
-        // all.
+        // Whichever format version the operator asks for, every node must support at least version 2, because releases
+        // without it cannot decode the upgrade command.
         let level = update.storage_version()?.max(Level::V2.number());
         let directory = self.base.peers.directory();
         let known = |node: &NodeId| directory.storage_known_by(*node, image.nodes.get(node)?.store);
@@ -160,8 +166,9 @@ impl Metadata {
         Some(Reply { version: image.version, outcome })
     }
 
-    /// Returns the security settings with which a new `secure` cluster starts. The controller applies them atomically,
-    /// and only once.
+    /// Returns the initial security settings of a cluster that is bootstrapped with `secure = true`: TLS,
+    /// authentication and authorization are all required. The controller applies these settings atomically, and only
+    /// once.
     pub(super) fn first_security(&self, level: i16) -> Vec<SecurityChange> {
         if !self.access.settings().is_secure {
             return Vec::new();

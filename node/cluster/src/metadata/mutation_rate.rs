@@ -22,9 +22,9 @@ impl Metadata {
         }
         throttle.mutate().await;
 
-        // Charge the client's quota for the partitions that were actually created or deleted, less the one that
-        // `throttle.mutate()` has charged. A separate task does this, so that a client cannot avoid it by
-        // disconnecting.
+        // Charge the client's `controller_mutation_rate` quota for each partition that the command creates or deletes,
+        // except for one that was charged in advance. A separate task does this, so that a client cannot avoid the
+        // charge by disconnecting.
         let metadata = self.clone();
         let (counted, reply) = oneshot::channel();
         tokio::spawn(self.base.tasks.finite("counted mutation", async move {
@@ -39,7 +39,8 @@ impl Metadata {
     }
 }
 
-/// Whether the command may create or delete a partition. Declaring a topic or queue that already exists is free.
+/// Whether a controller command may create or delete a partition, and so counts toward the client's
+/// `controller_mutation_rate` quota. Declaring a topic or queue that already exists does not count.
 fn is_mutation(image: &Image, command: &Command) -> bool {
     match command {
         Command::CreateTopics(create) => {
@@ -59,7 +60,7 @@ fn is_mutation(image: &Image, command: &Command) -> bool {
     }
 }
 
-/// The topics whose number of partitions the command may change.
+/// Returns the topics that a CreateTopics, CreatePartitions or DeleteTopics command names.
 fn topics_of(command: &Command) -> Vec<TopicRef> {
     match command {
         Command::CreateTopics(create) => create.topics.iter().map(|new| TopicRef::Id(new.id)).collect(),

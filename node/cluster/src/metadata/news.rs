@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep};
 pub const NEWS_TIMEOUT: Duration = Duration::from_millis(1_500);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits briefly until this node's metadata image is current, and a heartbeat has arrived from every registered node.
+/// Waits briefly until this node's copy of the cluster's metadata has caught up with the controller's leader, and a
+/// heartbeat has arrived from every other node.
 pub fn await_news(base: &Base) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let deadline = Instant::now() + NEWS_TIMEOUT;
@@ -30,7 +31,6 @@ fn has_heard_all(base: &Base) -> bool {
     base.image().nodes.keys().all(|node| *node == base.node_id() || base.router.peer(*node).is_some())
 }
 
-/// Polls the function `holds` until it returns true or `deadline` has passed.
 pub(crate) async fn wait_until(deadline: Instant, holds: impl Fn() -> bool) {
     while !holds() && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;

@@ -1,5 +1,6 @@
-//! Extracts the results from the controller's [`Outcome`], with one function for each variant that callers read. An
-//! unexpected variant is an error and never a panic, because the outcome may have been sent by another node.
+//! Unpacks the controller's reply to a metadata command. The reply is an enum ([`Outcome`]) with one variant per kind
+//! of result, such as created topics. An unexpected variant is an error and never a panic, because the reply may come
+//! from another node.
 use std::fmt::Debug;
 
 use model::controller::{self, CreatedTopic, DeletedTopic, Outcome, ProducerIdBlock, TopologyError};
@@ -26,7 +27,8 @@ outcomes! {
     topology: Topology(Result<(), TopologyError>),
 }
 
-/// Returns the single result of a command that had one item. Any other number of results is an error.
+/// Returns the only result in the controller's reply to a batch of one, such as a request to create one topic. Any
+/// other number of results is an error.
 pub fn only<T: Debug>(results: Vec<T>) -> Result<T, Error> {
     let [result] = results.try_into().map_err(|results: Vec<T>| unexpected(&results))?;
     Ok(result)

@@ -8,7 +8,6 @@ use model::controller::{ConfigResource, CreateTopics, Duty};
 use super::Metadata;
 use super::placement::is_exclusive;
 
-/// The advice that follows a warning about topics with two replicas.
 pub const RAISE_REPLICAS: &str =
     "If the cluster has at least three nodes, run `flotilla topic raise-replicas` to add a third replica.";
 /// The maximum number of topics that one warning lists by name.
@@ -45,8 +44,9 @@ impl Metadata {
         names
     }
 
-    /// Raises the replication factor of new topics from two to three, if `three.replicas.for.two.enable` is set and at
-    /// least three nodes are not being decommissioned. A topic with an explicit replica assignment is left unchanged.
+    /// Raises the replication factor of new topics from two to three, so that they keep a Raft majority when one node
+    /// fails. Applies only if `three.replicas.for.two.enable` is set, the cluster has three nodes that are not being
+    /// decommissioned, and the request does not assign the replicas itself.
     pub fn make_three_of_two(&self, create: &mut CreateTopics) {
         let image = self.base.image();
         let mut resources = [ConfigResource::Node(self.base.node_id()), ConfigResource::Cluster].into_iter();

@@ -1,9 +1,10 @@
-//! Enables authorization in a running cluster, and explains its decisions (ADR 021).
+//! Enables authorization in a running cluster, and explains why a request is allowed or denied (ADR 021).
 //!
-//! Each node records the permissions that its clients lack. This file gathers those records, finds the rule that
-//! decides each one, and suggests the command that grants the permission. Enabling authorization (the mode `closed`)
-//! fails while permissions are missing, unless it is forced. *Strict* authorization checks additional permissions, and
-//! needs `storage.version` 5.
+//! Each node records the requests for which its clients lack a permission. This file gathers those records, and
+//! suggests the commands that grant the permissions. Enabling authorization (the mode `closed`) fails while permissions
+//! are missing, unless it is forced. *Strict* authorization also checks permissions that release 0.2.0 does not
+//! require, such as a topic ACL for AMQP access to a Redis stream. It needs the cluster-wide format version
+//! (`storage.version`) 5.
 //!
 //! Invariant: each record is evaluated again whenever it is listed, so it disappears as soon as a rule allows it.
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +66,8 @@ pub struct MissingPermission {
 type Judged = (Family, AccessDecision);
 
 impl ClusterSecurity {
-    /// Evaluates a request as if authorization were enabled, and explains the decision.
+    /// Returns whether a user could perform an operation on a resource if authorization were enabled, and which role,
+    /// ACL or missing permission decides that.
     pub fn decide(&self, asker: Asker<'_>, operation: Operation, resource: Resource<'_>) -> Decision {
         let image = self.base.image();
         let request = CheckedResource(resource);
@@ -80,8 +82,8 @@ impl ClusterSecurity {
         };
         let (permission, verdict) = (&permissions[place], judge(&permissions[place]));
 
-        // `permissions[usual..]` are the additional permissions that only strict authorization enforces. Without strict
-        // authorization, a request that lacks only those is allowed.
+        // The permissions at the end of the list, such as a topic ACL for AMQP access to a Redis stream, are enforced
+        // only after an operator has made authorization strict. Until then, a request that lacks only those is allowed.
         let is_lenient = self.access.switches().is_lenient() || image.require(Level::V5).is_err();
         let allowed = is_lenient && place >= usual;
         let why = if allowed {
@@ -135,7 +137,8 @@ impl ClusterSecurity {
         };
         let mut open = by_family(lacks.iter().map(|lack| (lack, judge(lack))).filter(is_open).collect());
 
-        // Do not report a missing permission if granting another missing permission would imply it.
+        // Omit a missing permission that granting another missing one would imply. For example, a user who is granted
+        // `Read` on a topic needs no separate `Describe`.
         let allowable = open.iter().filter(|(_, (_, verdict))| !verdict.is_denial());
         let implied = allowable.flat_map(|(_, (family, _))| implied_by(&family.permission));
         let implied: BTreeSet<Permission<'static>> = implied.map(|permission| permission.owned()).collect();
@@ -157,12 +160,13 @@ impl ClusterSecurity {
         kept.into_iter().zip(&judged).zip(remedies(user, &judged)).map(row).collect()
     }
 
-    /// Sets the authorization mode, and returns the nodes that have not confirmed it. From `storage.version` 5 on,
-    /// enabling authorization also makes it strict (it checks additional permissions), even if it is already enabled.
+    /// Sets whether permissions are enforced, and returns the nodes that have not confirmed the change. If the
+    /// cluster-wide format version (`storage.version`) is at least 5, each call that enables authorization also starts
+    /// to enforce the permissions that release 0.2.0 does not require.
     ///
     /// # Errors
-    /// Unless `is_forced` is set, enabling fails with `WouldRefuse` if unauthenticated clients are in use, and with
-    /// `WouldForbid` if clients lack permissions. See also [`Self::set_switch`].
+    /// Unless it is forced, enabling fails if current clients do not authenticate or lack permissions. See also
+    /// [`Self::set_switch`].
     pub async fn set_authorization(
         &self,
         caller: &Caller,
@@ -187,8 +191,9 @@ impl ClusterSecurity {
         if rejects_more && !is_forced {
             let Gathered { rows, lacks } = self.missing_permissions().await;
 
-            // Only requests that work today and would start to fail prevent enabling authorization. Skip those that a
-            // deny ACL rejects on purpose, and those that are denied already.
+            // Refuse to enable authorization only if that would break a request that currently succeeds. Ignore
+            // requests that a deny ACL matches, because the operator wants those to fail, and requests that already
+            // fail.
             let unmeant = rows.iter().filter(|one| !one.denied && (one.served || !is_closed));
             let causes: Vec<String> =
                 unmeant.map(|one| format!("{} may not {}", one.user, one.action)).chain(lacks).collect();
@@ -219,8 +224,9 @@ impl ClusterSecurity {
     }
 }
 
-/// Merges the records of missing permissions that differ only in a generated name, such as a NATS inbox (a `Family`).
-/// Keeps the latest record and adds up the request counts. Records that a deny ACL matches are merged separately.
+/// Merges the records of missing permissions whose resources differ only in a generated name, such as the random reply
+/// subjects of a NATS client, so that the operator sees one row. Keeps the latest record and adds up the request
+/// counts. Records that a deny ACL matches get their own row.
 fn by_family(open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
     let mut families = BTreeMap::<(Family, bool), (Lack, Judged)>::new();
     for (lack, verdict) in open {
@@ -235,7 +241,8 @@ fn by_family(open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
     families.into_values().collect()
 }
 
-/// Returns the permissions that a rule for `permission` implies. The operator need not grant these separately.
+/// Returns the permissions that come with `permission` and need not be granted separately. For example, `Read` on a
+/// topic implies `Describe`.
 fn implied_by<'a>(Permission { operation, resource }: &'a Permission<'_>) -> Vec<Permission<'a>> {
     use Operation::*;
     let mut implied = Vec::new();

@@ -1,6 +1,6 @@
-//! Normalizes a client's config into the name and value that the controller stores, and suggests the correct key if the
-//! client has used a wrong one. These rules run before replication, so changing them needs no new
-//! `storage.version`.
+//! Converts a topic, group or broker config that a client sets into the name and value that the controller stores. A
+//! mistaken name, such as `log.retention.hours` for `log.retention.ms`, is rejected with the correct one. These rules
+//! run before the change is replicated, so nodes of different releases need not agree on them.
 //!
 //! Invariant: the values of sensitive and unknown keys are replaced by a placeholder here. A node never uses such a
 //! value, and no secret can thus reach a log, a snapshot or a response.
@@ -16,7 +16,7 @@ use super::ClusterSettings;
 const UNITS: [(&str, i64); 4] =
     [(".seconds", 1_000), (".minutes", 60_000), (".hours", 3_600_000), (".days", 86_400_000)];
 
-/// Why the value of a known key is rejected.
+/// Why a config value is rejected although the config's name is valid.
 #[derive(Debug, thiserror::Error)]
 enum IntakeError {
     #[error(
@@ -24,25 +24,25 @@ enum IntakeError {
          of {most} bytes (limits.request_bytes_max in the node's config file)"
     )]
     ExceedsRequestSize { key: &'static str, value: String, most: usize },
-    /// The value is not valid for the config key, according to [`Key::check`].
+    /// The value has the wrong type for its config key, or is outside the allowed range.
     #[error("{reason}")]
     FailedCheck { reason: String },
 }
 
-/// Normalizes the configs of one request, according to the cluster's `storage.version` and this node's request size
-/// limit.
+/// Converts the configs that a client sets into their stored form, for example by lowercasing booleans and hiding
+/// secrets. It also rejects a maximum message size that exceeds this node's maximum request size.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigIntake {
     has_level3: bool,
     has_level6: bool,
-    /// True while `storage.version` is below 5. Kafka clients may then set and delete the config keys that version 5
-    /// introduces as if they were unknown keys, so an invalid value is no error.
+    /// True while the cluster-wide format version (`storage.version`) is below 5. The configs that version 5
+    /// introduces, such as those of share groups, have no effect yet, so a Kafka client gets no error for an invalid
+    /// value or for deleting one.
     is_lenient: bool,
     request_bytes_max: usize,
 }
 
 impl ClusterSettings {
-    /// Returns the normalizer for the configs of one request.
     pub async fn config_intake(&self) -> ConfigIntake {
         ConfigIntake {
             has_level3: self.metadata.has_level3().await,
@@ -54,16 +54,18 @@ impl ClusterSettings {
 }
 
 impl ConfigIntake {
-    /// Rejects invalid values of the config keys that `storage.version` 5 introduces, even below that version. Use it
-    /// for requests that a person types, who should learn of a mistake.
+    /// Turns on the validation of configs that have no effect until the cluster is upgraded to format version 5, such
+    /// as those of share groups. Use it for requests that an operator types, so that a mistake is reported.
     pub fn strict(self) -> Self {
         Self { is_lenient: false, ..self }
     }
 
-    /// Returns the name and the value under which a config is stored.
+    /// Converts a config name and value from a client into the form that the controller stores. The value of a secret
+    /// or of an unknown config becomes a placeholder.
     ///
     /// # Errors
-    /// The name is a mistaken form of another key, or the value is invalid or exceeds this node's limits.
+    /// The name is a known config with the wrong time unit or for another resource type, or the value is invalid or
+    /// exceeds this node's limits.
     pub fn entry(self, resource: &ConfigResource, name: &str, value: &str) -> Result<(String, String), Error> {
         let name = config::kept_name(name);
         let value = value.trim();
@@ -74,7 +76,8 @@ impl ConfigIntake {
         Ok((name.to_owned(), stored.map_err(|message| Error { code: Code::InvalidConfig, message })?))
     }
 
-    /// Normalizes one operation of an IncrementalAlterConfigs request.
+    /// Converts the name and value in one operation of Kafka's IncrementalAlterConfigs into the form that the
+    /// controller stores.
     ///
     /// # Errors
     /// See [`Self::entry`].
@@ -86,7 +89,8 @@ impl ConfigIntake {
         Ok(ConfigOp { key, kind: op.kind, value: op.value.map(|_| value) })
     }
 
-    /// Whether the operation deletes a key that the resource cannot have. Kafka treats such a deletion as a no-op.
+    /// Whether a config operation deletes a key that cannot be stored for its topic, group or broker, such as an
+    /// unknown topic config. Kafka treats such a deletion as a no-op.
     pub fn deletes_nothing(self, resource: &ConfigResource, op: &ConfigOp) -> bool {
         if op.kind != OpKind::Delete {
             return false;
@@ -105,9 +109,10 @@ impl ConfigIntake {
             "max.message.bytes" | "message.max.bytes" if value.parse::<usize>().is_ok_and(|bytes| bytes > most) => {
                 Err(IntakeError::ExceedsRequestSize { key: key.name, value: value.to_owned(), most })
             }
-            // Below `storage.version` 3, nodes may run a release that accepts only `producer` as the compression type.
+            // Until the cluster-wide format version (`storage.version`) is 3, some nodes may run a release that accepts
+            // only `compression.type=producer`, so store that value in place of any valid codec.
             "compression.type" if !self.has_level3 && key.check(value).is_ok() => Ok("producer".to_owned()),
-            // Kafka reads every negative size as no limit.
+            // Kafka treats any negative `retention.bytes` as unlimited, so store all of them as -1.
             "retention.bytes" | "log.retention.bytes" if value.parse::<i64>().is_ok_and(i64::is_negative) => {
                 Ok("-1".to_owned())
             }
@@ -127,16 +132,17 @@ impl ConfigIntake {
     }
 }
 
-/// Returns an error message if the unknown `name` is a mistaken form of a known key. For example, silently accepting
-/// `log.retention.hours=8760` would still delete records after the default of one week. A name that resembles a key
-/// introduced by `storage.version` 5 is accepted, for compatibility with programs that set and delete it.
+/// Returns an error message if an unknown config name is a mistaken form of a known one. For example, silently
+/// accepting `log.retention.hours=8760` would still delete records after the default of one week. Mistaken forms of the
+/// configs that format version 5 introduces, such as those of share groups, are accepted, because existing programs set
+/// and delete them.
 fn rejection(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
     let (meant, advice) = misplaced(resource, name, value)?;
     (meant.checked_from() != Some(Level::V5)).then_some(advice)
 }
 
-/// If `name` uses the wrong time unit or belongs to another resource type, returns the intended key and an error
-/// message that recommends it.
+/// Recognizes a config name with the wrong time unit (`retention.hours`), or for the wrong resource type (the broker's
+/// `log.retention.ms` on a topic). Returns the intended config and an error message that recommends it.
 fn misplaced(resource: &ConfigResource, name: &str, value: &str) -> Option<(&'static Key, String)> {
     let in_ms = UNITS.iter().find_map(|(unit, ms)| Some((format!("{}.ms", name.strip_suffix(unit)?), *ms)));
     let (meant, factor) = in_ms.unwrap_or_else(|| (name.replace("internal.segment.", "segment."), 1));

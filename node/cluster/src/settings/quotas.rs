@@ -1,5 +1,6 @@
-//! Lists and changes the client quotas that the controller stores (ADR 035). `access` enforces the rates, and
-//! `connections` enforces the limits on connections and channels.
+//! Lists and changes client quotas, such as a user's maximum byte rate or number of connections (ADR 035). The
+//! controller stores them. The module `access` enforces the rates, and `connections` enforces the limits on connections
+//! and AMQP channels.
 use std::sync::Arc;
 
 use model::controller::quotas::{QuotaChange, Quotas};
@@ -13,7 +14,7 @@ use crate::access::{AlterConfigs, Caller, DescribeConfigs, Forbidden, Permit};
 use crate::metadata::outcome;
 
 impl ClusterSettings {
-    /// Returns all quotas.
+    /// Returns every client quota that is set in the cluster, such as the byte rates and connection limits of users.
     ///
     /// # Errors
     /// The caller may not describe the cluster's configs.
@@ -22,8 +23,9 @@ impl ClusterSettings {
         Ok(self.base.image().quotas().clone())
     }
 
-    /// Applies or rejects each quota change independently, and records the successful ones in the audit log. `dry_run`
-    /// checks only the caller's permission and the cluster's `storage.version`.
+    /// Applies or rejects each change of a client quota independently, and records the successful ones in the audit
+    /// log. A dry run checks only that the user may change quotas and that the cluster's format version
+    /// (`storage.version`) can store them.
     ///
     /// # Errors
     /// The caller may not alter the cluster's configs, or the controller does not respond.
@@ -52,7 +54,6 @@ impl ClusterSettings {
         Ok(results)
     }
 
-    /// Applies a single quota change. See [`Self::change_quotas`].
     pub async fn change_quota(&self, caller: &Caller, change: QuotaChange) -> Result<(), MetadataChangeError> {
         Ok(outcome::only(self.change_quotas(caller, vec![change], false).await?)??)
     }

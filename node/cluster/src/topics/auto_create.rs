@@ -25,7 +25,8 @@ const WAITING_MAX: usize = 1024;
 /// The rate limits on automatic topic creation, for one connection and for the whole node.
 const CONNECTION: Limit = Limit { rate: 20, burst: 100 };
 const NODE: Limit = Limit { rate: 100, burst: 500 };
-/// How long requests for a topic name fail immediately after the controller has rejected that name.
+/// After the controller has rejected the automatic creation of a topic, further attempts to create that topic fail
+/// immediately for this long.
 const REFUSED_FOR: Duration = Duration::from_secs(5);
 /// The delay before the next batch of topics is sent to the controller, if the controller could not be reached.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -38,12 +39,13 @@ struct Limit {
 
 impl Limit {
     fn meter(self) -> Meter {
-        // The rate limiter admits one topic without accumulated credit, so it needs credit for only `burst - 1` topics.
+        // The rate limiter is a token bucket that lets one topic through even when it is empty. To allow a burst of N
+        // topics, it therefore needs to hold only N - 1 tokens.
         Meter::new(self.rate * QUOTA_UNIT, Duration::from_millis((self.burst - 1) * 1_000 / self.rate))
     }
 }
 
-/// The names of topics that wait for their creation.
+/// The topics that clients have used although they do not exist, and that a background task will create.
 pub(super) struct PendingTopics {
     node: Meter,
     names: Mutex<Names>,
@@ -82,7 +84,8 @@ impl PendingTopics {
         AutoCreation::Pending
     }
 
-    /// Returns the next batch of topic names, and marks them as in flight.
+    /// Removes the next batch of names from the queue of topics to create. The names are remembered until the
+    /// controller replies, so that a client's retry does not queue them again.
     fn take(&self) -> Vec<String> {
         let mut names = self.names.lock();
         let mut taken = Vec::new();
@@ -94,7 +97,8 @@ impl PendingTopics {
         taken
     }
 
-    /// Marks the batch of topic creations in flight as done, and remembers the names that the controller has rejected.
+    /// Records that an attempt to create a batch of topics has ended. The names that the controller has rejected are
+    /// remembered for a few seconds, so that client retries do not reach the controller again.
     fn settle(&self, refused: Vec<String>) {
         let mut names = self.names.lock();
         names.under_way.clear();
@@ -128,7 +132,8 @@ impl Topics {
         CONNECTION.meter()
     }
 
-    /// Creates the queued topics in batches until `stop` is signaled.
+    /// The background task that creates, in batches, the missing topics that clients have asked for. Runs until the
+    /// node stops.
     #[doc(hidden)]
     pub async fn create_pending(self, stop: Stop) {
         let working = async {
@@ -154,8 +159,9 @@ impl Topics {
         let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: true });
         let refused = match self.metadata.control(Permit::node(command)).await.map(|reply| reply.outcome) {
             Ok(Outcome::Created(results)) => {
-                // Too few nodes for the replication factor is a temporary condition while a cluster starts. If it
-                // counted as a rejection, the producer would drop its records instead of retrying.
+                // While a cluster starts, it may briefly have too few nodes for a topic's replication factor. Do not
+                // report that error to the client as a rejection, or a producer would drop its records instead of
+                // retrying.
                 let lasts = |error: &Error| error.code != Code::InvalidReplicationFactor;
                 let failed = names.into_iter().zip(results).filter(|(_, result)| result.as_ref().is_err_and(lasts));
                 failed.map(|(name, _)| name).collect()
