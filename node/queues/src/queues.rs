@@ -19,7 +19,7 @@
 //! - [`QueueReports`] (`topology::report`) lists and declares the same objects in the types of the HTTP API.
 //! - [`QueueDeletion`] (`deletion`) deletes a queue for a client, with the conditions `if-unused` and `if-empty`.
 //! - [`StreamLogs`] (`streams`) finds, creates and deletes the logs that store Redis keys.
-//! - [`QueueHistory`] (`history`) deletes settled messages when an operator asks for it or disk space is low.
+//! - [`QueueHistory`] (`history`) deletes already consumed messages when an operator asks for it or disk space is low.
 //! - [`QueueInspection`] (`inspection`) shows messages to operators without consuming them.
 //! - [`StreamRestore`] (`restore`) creates a stream, and loads it from a backup.
 //!
@@ -27,14 +27,16 @@
 //!
 //! - `publication` validates, routes and sends a published message. `headers` lets exchanges read its headers.
 //! - `replies` implements RabbitMQ's direct reply-to.
-//! - `purge_and_seek` purges a queue or moves its cursor, and `redrive` moves dead letters back to their queues.
+//! - `purge_and_seek` purges a queue or replays it from an offset, and `redrive` moves dead letters back to their
+//!   queues.
 //! - `delivery_hooks` connects this module to `node_delivery`, and serves the requests of other nodes.
 //!
 //! # Disk space
 //!
-//! Retention never deletes a message that the queue's cursor still needs. Kafka's DeleteRecords does, and thereby
-//! settles the message. So that one old unsettled message cannot keep the whole log on disk, the log compaction in
-//! `node_cluster` relocates the unsettled messages once that frees half of the log's bytes.
+//! A message is *settled* when it must not be delivered again, for example after an acknowledgement. A queue's *cursor*
+//! records which of its messages are settled. Retention never deletes an unsettled message. Kafka's DeleteRecords does,
+//! and thereby settles the message. So that one old unsettled message cannot keep the whole log on disk, the log
+//! compaction in `node_cluster` relocates the unsettled messages once that frees half of the log's bytes.
 mod deletion;
 mod delivery_hooks;
 pub mod headers;
@@ -84,7 +86,8 @@ pub use topology::{
 /// their features by the version.
 pub const RABBITMQ_VERSION: &str = "4.3.0";
 
-/// Assembles the queue components of a node, and gives access to them. Cheap to clone.
+/// A node's entry point for RabbitMQ-style operations, such as declaring a queue or publishing to an exchange. Cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Queues(Arc<Inner>);
 

@@ -1,13 +1,14 @@
 //! Deletes a queue for a client (`queue.delete`), or because the connection that owns the queue has closed.
 //!
-//! `QueueTopology` can delete a queue with one controller command, but the controller knows nothing about the queue's
-//! consumers and messages. [`QueueDeletion`] therefore first asks the queue's leader for its counts. It waits until the
-//! pending dead letters have reached their target queues, because the deletion would discard them. It then checks the
-//! conditions `if-unused` and `if-empty`, checks that the queue is not a sealed stream, and proposes the deletion.
+//! One command to the controller deletes a queue, but the controller knows nothing about the queue's consumers and
+//! messages. [`QueueDeletion`] therefore first asks the queue's leader how many of each the queue has. It waits until
+//! the queue has sent its pending dead letters to their target queues, because the deletion would discard them. It then
+//! checks the conditions `if-unused` and `if-empty`, checks that the queue is not a sealed (read-only) JetStream
+//! stream, and proposes the deletion.
 //!
 //! The check and the deletion are not atomic: a message that arrives between them is deleted with the queue. If the
-//! dead letters make no progress for `LETTERS_STUCK`, the deletion proceeds without them, unless `if-empty` is set. If
-//! the leader does not respond, `delete_queue_if` fails and the queue remains.
+//! dead letters make no progress for a few seconds (`LETTERS_STUCK`), the deletion discards them, unless `if-empty` is
+//! set. If the leader does not respond, a client's deletion fails and the queue remains.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,15 +63,17 @@ impl QueueDeletion {
         Self { cluster, delivery, topology }
     }
 
-    /// Deletes the queue if it meets `conditions`, and returns the number of ready messages that it had.
+    /// Deletes a queue unless the client's `if-unused` or `if-empty` condition forbids it. Returns the number of ready
+    /// messages that the queue had.
     pub async fn delete_queue_if(
         &self,
         caller: &Caller,
         queue: &Permit<Configure, Arc<Queue>>,
         conditions: DeleteIf,
     ) -> Result<u64, NotDeleted> {
-        // Wait for the caller's rate quota and for a controller leader before checking the conditions. Otherwise, the
-        // queue could gain consumers or messages during a long wait between the check and the deletion.
+        // Deleting a queue may have to wait for the client's rate limit and for a controller election. Wait before
+        // checking `if-unused` and `if-empty`, or the queue could gain consumers or messages between the check and the
+        // deletion.
         self.cluster.access().throttle_of(caller).mutate().await;
         if (conditions.unused || conditions.empty) && !Box::pin(self.cluster.check_image_now()).await {
             return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()).into());
@@ -84,14 +87,15 @@ impl QueueDeletion {
             return Err(NotDeleted::NotEmpty(Arc::clone(queue)));
         }
 
-        // This function has already charged the caller's rate quota. Delete under the node's own identity, so that the
-        // caller is not throttled twice.
+        // This deletion has already counted toward the client's rate limit. Delete the queue under the node's own
+        // identity, so that the client is not throttled twice.
         self.delete_unconditionally(&Caller::owner(), queue).await?;
         Ok(counts.ready)
     }
 
-    /// Deletes the queue without asking its leader, and so without waiting for pending dead letters. Fails for the
-    /// kinds of log that RabbitMQ clients must not delete, such as a NATS bucket or a sealed JetStream stream.
+    /// Deletes a queue even if it has consumers, messages or unsent dead letters. Fails if the name belongs to
+    /// something that RabbitMQ clients must not delete, such as a NATS key-value bucket or a read-only JetStream
+    /// stream.
     pub async fn delete_unconditionally(
         &self,
         caller: &Caller,
@@ -129,8 +133,8 @@ impl QueueDeletion {
         })
     }
 
-    /// Waits until the queue has no pending dead letters, or until their number has not decreased for `LETTERS_STUCK`.
-    /// Returns the queue's counts at that time.
+    /// Waits until a queue has sent all its dead letters to their target queues, or until the sending stalls. Returns
+    /// the numbers of messages and consumers that the queue has at that time.
     async fn counts_after_letters(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
         let mut fewest = u64::MAX;
         let mut moved = Instant::now();

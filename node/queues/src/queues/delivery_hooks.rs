@@ -1,8 +1,8 @@
-//! Connects this module to `node_delivery`, which stores and delivers the messages.
+//! Connects the routing code in this crate to the crate `node_delivery`, which stores and delivers the messages.
 //!
 //! The leader of a queue needs exchanges and policies, for example to route a dead letter, but `node_delivery` cannot
 //! depend on this crate. It declares the trait `Topology` instead, which this file implements. This file also starts
-//! the delivery loops, and decodes the queue requests that other nodes send.
+//! the background tasks that deliver messages, and decodes the queue requests that other nodes send.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -68,14 +68,15 @@ impl Topology for Queues {
 }
 
 impl Queues {
-    /// Runs the delivery supervisor, which serves this node's replicas of queues and streams, until the node stops.
+    /// Runs the background tasks that deliver messages from this node's replicas of queues and streams, until the node
+    /// stops.
     #[doc(hidden)]
     pub async fn run_delivery(self) {
         self.0.delivery.clone().supervise(Arc::new(self)).await;
     }
 
-    /// Serves a queue request from another node. A reply of RabbitMQ's direct reply-to goes to the requester's
-    /// in-memory mailbox on this node, and `node_delivery` handles every other request.
+    /// Handles a request from another node, such as a publish to a queue that this node leads. An RPC response sent
+    /// with RabbitMQ's direct reply-to involves no queue, so it goes straight to the waiting client's in-memory buffer.
     pub fn serve_queue(
         &self,
         from: NodeId,

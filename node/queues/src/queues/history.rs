@@ -1,5 +1,5 @@
-//! Measures and deletes the *history* of queues: the settled messages that a queue's log keeps so that they can be
-//! replayed.
+//! Measures and deletes the *history* of queues: the already consumed (*settled*) messages that a queue's log keeps so
+//! that they can be replayed.
 //!
 //! History normally remains until retention deletes it, but it must not cause a full disk. [`QueueHistory`] deletes it
 //! early in three cases: an operator trims a queue, a node's disk is nearly full, or a disk quota is nearly reached
@@ -42,10 +42,10 @@ pub(super) mod tenants;
 
 /// The interval between two checks of the free disk space, or of the disk quotas.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait after deleting queue history before measuring the disk space again, so that this node's replicas
-/// learn of the deletion first.
+/// How long to wait after deleting consumed messages before measuring the disk usage again. This node's replicas need
+/// the time to learn of the deletion; otherwise the node would delete more than necessary.
 const TRIM_DELAY: Duration = Duration::from_secs(3);
-/// The maximum number of queues whose history is deleted concurrently.
+/// The maximum number of queues from which a node deletes consumed messages concurrently to free disk space.
 const TRIMS_AT_ONCE: usize = 8;
 
 /// The result of trimming a queue.
@@ -58,7 +58,7 @@ pub struct Trimmed {
     pub history_bytes_after: u64,
 }
 
-/// The reason why a queue's history was not deleted.
+/// The reason why an operator's request to delete a queue's already consumed messages failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotTrimmed {
     #[error(
@@ -83,7 +83,7 @@ fn how_to_bound(kind: LogKind) -> &'static str {
     }
 }
 
-/// Measures and deletes the settled messages of queues.
+/// Measures and deletes the already consumed messages that queues keep on disk for replay.
 #[derive(Clone)]
 pub struct QueueHistory {
     cluster: Cluster,
@@ -96,8 +96,8 @@ impl QueueHistory {
         Self { cluster, log, delivery }
     }
 
-    /// Asks the queue's leader how many bytes of history (settled messages) each replica stores. A stream has no
-    /// history, because its messages are never settled.
+    /// Asks a queue's leader how many bytes of already consumed messages each replica keeps. Returns 0 for a stream,
+    /// because reading a stream does not consume its messages.
     pub async fn bytes(&self, queue: &Queue) -> Result<u64, PeerCallError> {
         if queue.is_stream() {
             return Ok(0);
@@ -105,15 +105,16 @@ impl QueueHistory {
         self.cluster.call_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
     }
 
-    /// Returns the bytes of settled messages in the queue's log, in response to the request that [`Self::bytes`] sends.
-    /// Fails unless this node leads the queue.
+    /// Returns the bytes of already consumed messages that a queue keeps on disk. Fails unless this node leads the
+    /// queue.
     #[doc(hidden)]
     pub fn bytes_here(&self, queue: GroupId) -> Result<u64, RemoteError> {
         Ok(self.log.partition_led_here(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
     }
 
-    /// Deletes a queue's history. Without `force`, the trim fails if other clients, such as Kafka consumer groups, may
-    /// still read the history. With `force`, the caller needs the permission to delete the queue's topic.
+    /// Deletes the already consumed messages that a queue keeps for replay. Fails if other clients, such as Kafka
+    /// consumer groups, may still read them. `force` skips that check, but needs the permission to delete the Kafka
+    /// topic that stores the queue.
     pub async fn trim(
         &self,
         caller: &Caller,
@@ -139,8 +140,8 @@ impl QueueHistory {
             match self.delivery.consumers().cursors_of(&Permit::node(StreamHandle::from_queue(Arc::clone(queue)))).await
             {
                 Ok(cursors) if !cursors.is_empty() => return Err(NotTrimmed::Shared("the queue has named cursors")),
-                // `StreamError::Level` means that the cluster's `storage.version` is too low for named cursors (such as
-                // Redis consumer groups), so the queue has none.
+                // The error `Level` means that the cluster's storage format (`storage.version`) is too old for Redis
+                // consumer groups and the like, so no such group can be reading the queue.
                 Ok(_) | Err(StreamError::Level(_)) => {}
                 Err(_) => return Err(NotTrimmed::GroupsUnknown),
             }
@@ -153,8 +154,8 @@ impl QueueHistory {
         Ok(Trimmed { history_bytes_before, history_bytes_after: self.bytes(queue).await? })
     }
 
-    /// Deletes history whenever this node's free disk space is below 1.5 times `storage.disk_free_bytes_min`. Never
-    /// returns.
+    /// Deletes the oldest consumed messages of queues whenever this node's free disk space is below 1.5 times the
+    /// setting `storage.disk_free_bytes_min`. Never returns.
     #[doc(hidden)]
     pub async fn reclaim_when_disk_is_low(self) {
         let floor = self.cluster.config.storage.disk_free_bytes_min;
@@ -173,8 +174,9 @@ impl QueueHistory {
         }
     }
 
-    /// Deletes about `bytes` of the oldest history. For a disk quota, `only` restricts the deletion to the given
-    /// topics. Returns `None`, and deletes nothing, if the controller or a group coordinator does not respond.
+    /// Frees about `bytes` of disk space by deleting the oldest consumed messages of queues, optionally `only` in the
+    /// given topics. Returns `None`, and deletes nothing, if the controller or a group coordinator does not respond,
+    /// because a Kafka consumer group might still need those messages.
     async fn reclaim(&self, bytes: u64, only: Option<&BTreeSet<TopicId>>, logged: &LogLimit) -> Option<()> {
         let cause = if only.is_some() { "a disk quota is nearly reached" } else { "the disk is nearly full" };
         let image = self.cluster.confirmed_image().await?;
@@ -201,8 +203,9 @@ impl QueueHistory {
         Some(())
     }
 
-    /// Returns the log ranges on this node whose settled messages may be deleted automatically. The caller must still
-    /// exclude the topics on which a consumer group has committed offsets, because that group may still read them.
+    /// Returns the ranges of consumed queue messages that this node may delete to free disk space. The caller must
+    /// still exclude the topics on which a Kafka consumer group has committed offsets, because that group may still
+    /// read them.
     fn reclaimable(&self, image: &Image) -> Vec<(TopicId, History)> {
         let mut stretches = Vec::new();
         if image.configs().broker_value(RECLAIM_HISTORY, Some(self.cluster.node_id())) != "true" {
@@ -228,7 +231,8 @@ impl QueueHistory {
         Some(try_join_all(asked).await.ok()?.into_iter().flatten().collect())
     }
 
-    /// Waits until history must be deleted for the disk to have `wanted_free` bytes free. Returns the bytes to delete.
+    /// Waits until this node must delete consumed queue messages for its disk to have `wanted_free` bytes free. Returns
+    /// how many bytes to delete.
     async fn wait_for_shortage(&self, wanted_free: u64) -> u64 {
         let mut since = Instant::now();
         let mut previous = None;
@@ -248,9 +252,8 @@ impl QueueHistory {
         }
     }
 
-    /// Measures the disk usage if the disk has less than `wanted_free` bytes free and holds history that may be
-    /// deleted. This sends no request to other nodes, because it runs every second, and a disk can stay full for a long
-    /// time.
+    /// Measures the disk usage, or returns `None` if the disk has `wanted_free` bytes free or holds no consumed
+    /// messages that may be deleted. The check runs every second, so it uses only local information.
     async fn sample_shortage(&self, wanted_free: u64) -> Option<Sample> {
         if self.cluster.log_reader.disk_free().ok()? >= wanted_free
             || self.reclaimable(&self.cluster.image()).is_empty()
@@ -262,8 +265,8 @@ impl QueueHistory {
         Some(Sample { disk, unpurged })
     }
 
-    /// Returns the bytes that this node's replicas are about to delete anyway: the logs of deleted topics, and the
-    /// entries below a log's start offset whose purge is in progress or waits for a backup.
+    /// Returns the bytes that this node will soon free without deleting any more messages: the logs of deleted topics,
+    /// and the records below a log's start offset that are being removed or that wait to be backed up first.
     fn unpurged_bytes(&self) -> u64 {
         let image = self.cluster.image();
         let mut bytes = 0;
@@ -279,7 +282,8 @@ impl QueueHistory {
     }
 }
 
-/// Returns the reason why other clients may expect to read the queue's settled messages, or `None` if there is none.
+/// Returns why other clients may expect to read messages that the queue has already consumed, for example because the
+/// queue was declared on an existing Kafka topic. Returns `None` if there is no such reason.
 fn why_shared(queue: &Queue) -> Option<&'static str> {
     if !queue.made_topic {
         return Some("the topic existed before the queue");
@@ -287,8 +291,8 @@ fn why_shared(queue: &Queue) -> Option<&'static str> {
     (queue.is_stream() || queue.is_stream_in_name_only()).then_some("the queue has the type stream")
 }
 
-/// Returns whether an operator has configured retention for the topic, the cluster or any node, or a cleanup policy
-/// without `delete`. Automatic deletion of history must not override such a choice.
+/// Returns whether an operator has configured retention for the topic, the cluster or any node, or a `cleanup.policy`
+/// without `delete`. The topic's consumed messages are then not deleted early to free disk space.
 fn has_chosen_retention(image: &Image, topic: TopicId) -> bool {
     let Some(topic) = image.topic_by_id(topic) else { return true };
     let mut all = [&topic.configs, &image.settings.cluster].into_iter().chain(image.settings.nodes.values());
@@ -296,8 +300,8 @@ fn has_chosen_retention(image: &Image, topic: TopicId) -> bool {
     is_set || !image.configs().cleans_up_by("delete", topic, None)
 }
 
-/// Selects the oldest ranges of settled messages that together free `bytes`. Returns the offset up to which each topic
-/// must be trimmed.
+/// Chooses which consumed messages to delete, oldest first, to free `bytes` of disk space. Returns, for each topic, the
+/// offset below which to delete them.
 fn oldest(mut stretches: Vec<(TopicId, History)>, mut bytes: u64) -> BTreeMap<TopicId, i64> {
     stretches.sort_by_key(|(_, stretch)| stretch.newest_ms);
 
@@ -309,9 +313,9 @@ fn oldest(mut stretches: Vec<(TopicId, History)>, mut bytes: u64) -> BTreeMap<To
         let end = ends.entry(topic).or_insert(stretch.end);
         *end = stretch.end.max(*end);
 
-        // A log range is pinned if an unsettled message lies in or before it. Its space is freed only if compaction
-        // relocates that message, which may not happen. Its bytes therefore do not count as freed, and newer ranges are
-        // selected as well.
+        // Deleting consumed messages may free no disk space if an unacknowledged message lies among or before them in
+        // the log. Do not count such a *pinned* range toward the bytes to free, so that the loop deletes newer messages
+        // too.
         if !stretch.is_pinned {
             bytes = bytes.saturating_sub(stretch.bytes);
         }

@@ -5,11 +5,12 @@
 //! records, and converts them to reports for the HTTP API and the console.
 //!
 //! - `peek` shows messages as AMQP clients see them, together with their delivery state.
-//! - `entries` shows a Redis stream, a JetStream stream or a bucket as Redis or NATS clients see it.
+//! - `entries` shows a Redis stream, a JetStream stream or a NATS key-value bucket as Redis or NATS clients see it.
 //! - `dead_letters` shows where a queue's dead letters have gone, and where the dead letters in a queue came from.
 //!
 //! A request for messages returns a page of limited size, and fails if the leader does not respond. It changes nothing,
-//! so the caller can always retry. The list of dead-letter routes omits the nodes that do not respond.
+//! so the caller can always retry. The list of a queue's dead-letter targets omits the queues whose leaders do not
+//! respond.
 mod dead_letters;
 mod entries;
 mod peek;

@@ -4,10 +4,9 @@
 //! A publish has three steps. Each step consumes the result of the previous one, so a caller cannot skip a check:
 //!
 //! 1. [`Queues::admit`] validates the message, its exchange and its publisher, and returns a [`Publication`]. An AMQP
-//!    transaction holds its messages in this form until it commits.
-//! 2. [`Publication::route`] (in `routing`) finds the queues and reply mailboxes, and returns a [`Routing`]. A dry run
-//!    stops here.
-//! 3. [`Routing::send`] sends a copy to each receiver, and waits for their confirmations.
+//! transaction holds its messages in this form until it commits. 2. [`Publication::route`] (in `routing`) finds the
+//! queues and direct reply-to clients that receive the message, and returns a [`Routing`]. A dry run stops here. 3.
+//! [`Routing::send`] sends a copy to each receiver, and waits for their confirmations.
 //!
 //! If one of the first two steps fails, no queue has received the message ([`InvalidMessage`]). If the last step fails,
 //! some queues may have stored it ([`NotConfirmed`]), so a retry can create duplicates.
@@ -40,7 +39,8 @@ pub use routing::{NotConfirmed, PublishOutcome, Routing};
 /// The maximum size of a message body. It equals RabbitMQ's default for `max_message_size`.
 pub const BODY_BYTES_MAX: u64 = 16 << 20;
 
-/// A message as its publisher sent it.
+/// A message to publish, before validation: its exchange, routing key, properties and body, and the client that sent
+/// it.
 pub struct PublishRequest {
     pub vhost: Arc<str>,
     pub caller: Arc<Caller>,
@@ -54,8 +54,8 @@ pub struct PublishRequest {
     pub body_bytes: u64,
     /// The address at which the publisher receives replies through RabbitMQ's direct reply-to, if it uses that feature.
     pub mailbox: Option<ReplyAddress>,
-    /// Set if the publisher gets no confirm, and so would not learn of a failure. After a failed attempt, the node then
-    /// resends the message to the queue's leader for as long as the calling code awaits the outcome.
+    /// Set if the publisher gets no publisher confirm, and so cannot know that it should retry. The node then retries a
+    /// failed send to the queue's leader itself, until the calling code stops waiting.
     pub unconfirmed: bool,
     /// Set if no error can reach the publisher, as on an AMQP channel without confirms or transactions. The node then
     /// resends a message whose outcome is unknown, although the queue may store the message twice.
@@ -63,7 +63,8 @@ pub struct PublishRequest {
 }
 
 impl PublishRequest {
-    /// Creates the request of a publisher that waits for the outcome and does not use RabbitMQ's direct reply-to.
+    /// Builds a request to publish a message for a client that is told whether the publish succeeded, such as an HTTP
+    /// client. The message cannot ask for RabbitMQ's direct reply-to.
     pub fn new(
         caller: &Caller,
         vhost: &str,
@@ -117,13 +118,14 @@ pub enum InvalidMessage {
     /// delayed-message exchange.
     #[error("invalid header {name}: the value must be {expected}")]
     Header { name: &'static str, expected: &'static str },
-    /// The message is too large to be stored as a record.
+    /// The message is too large for the Kafka record batch in which a queue would store it.
     #[error(transparent)]
     Batch(#[from] BatchError),
 }
 
 impl InvalidMessage {
-    /// Returns the reply code with which RabbitMQ rejects such a message, both over AMQP and in its management API.
+    /// Returns the AMQP reply code with which RabbitMQ rejects a publish for the same reason, such as 404 for a missing
+    /// exchange.
     pub fn reply_code(&self) -> ReplyCode {
         match self {
             Self::NoExchange(..) => ReplyCode::NotFound,
@@ -172,8 +174,8 @@ impl Queues {
         let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;
         check_copies(&properties)?;
 
-        // `new_deaths` counts the `x-death` entries that this cluster has added, to tell them from entries that the
-        // publisher supplied. The count starts at 0, and is kept only if the publisher sent an `x-death` header.
+        // `new_deaths` counts the entries that this cluster adds to the dead-letter header `x-death`, to tell them from
+        // entries that the publisher supplied. It is `None` if the publisher sent no such header.
         let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
         let blind_keys = keys_in(&properties, "BCC");
         let mut content = Content {
@@ -191,7 +193,8 @@ impl Queues {
 
         let keys = content.routing_keys();
         let had_blind_copies = without_blind_copies(&mut properties);
-        // Encode the properties again only if they have changed. Otherwise, keep the publisher's bytes.
+        // Encode the AMQP properties again only if `reply_to` was rewritten or the header `BCC` was removed. Otherwise,
+        // store the bytes that the publisher sent.
         if wants_reply || had_blind_copies {
             content.properties = properties.to_raw();
         }

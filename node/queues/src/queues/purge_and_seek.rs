@@ -1,5 +1,6 @@
-//! Lets an operator purge a queue or move its cursor (*seek*). Both operations report the queue's message counts before
-//! and after the change. The counts come from separate requests, so they include the effects of concurrent clients.
+//! Lets an operator purge a queue, or *seek* it: restart delivery at a chosen position in the queue's log, to replay or
+//! skip messages. Both operations report how many messages the queue had before and after. These numbers come from
+//! separate requests, so they include the effects of concurrent clients.
 use std::sync::Arc;
 
 use model::controller::topology::Queue;
@@ -25,7 +26,8 @@ pub struct QueueChange {
     pub changed: u64,
 }
 
-/// The reason why a seek failed.
+/// The reason why an operator could not make a queue restart delivery at a chosen position, such as an offset past the
+/// end of its log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotSought {
     #[error(transparent)]
@@ -37,7 +39,7 @@ pub enum NotSought {
 }
 
 impl Queues {
-    /// Discards the ready messages of a queue, and reports the queue's counts before and after the purge.
+    /// Discards the ready messages of a queue, and reports how many messages the queue had before and after the purge.
     pub async fn purge_and_report(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<QueueChange, ConsumeError> {
         require_cursor(queue)?;
         let queues = self.delivery().queues();
@@ -46,8 +48,8 @@ impl Queues {
         Ok(QueueChange { before, after: queues.counts(queue).await?, changed })
     }
 
-    /// Validates a seek without performing it. Returns the state of the queue's log, including the offset to which the
-    /// cursor would move.
+    /// Previews a seek, which makes a queue restart delivery at the position `to`, without changing anything. Returns
+    /// the offset at which delivery would restart, together with the bounds of the queue's log.
     pub async fn plan_seek(&self, queue: &Queue, to: SeekTo) -> Result<LogState, NotSought> {
         require_cursor(queue)?;
         let position = StartPosition::At(to);
@@ -56,16 +58,17 @@ impl Queues {
         Ok(log)
     }
 
-    /// Moves the queue's cursor to `to`. Messages before that position count as settled, and the messages from that
-    /// position onward are delivered again.
+    /// Makes a queue restart delivery at the position `to` in its log. Earlier messages count as acknowledged, and all
+    /// messages from that position onward are delivered, even if they were acknowledged before.
     pub async fn seek(&self, queue: &Permit<Read, Arc<Queue>>, to: SeekTo) -> Result<QueueChange, NotSought> {
         require_cursor(queue)?;
         let queues = self.delivery().queues();
-        // Requesting the message counts also waits until the queue has a leader, which the seek needs.
+        // Counting the queue's messages also waits until the queue has a leader. The request below, which changes the
+        // delivery position, needs that leader.
         let before = queues.counts(queue).await?;
 
-        // The leader would silently treat an offset past the end of the log as the end, so reject such an offset here.
-        // The other kinds of position cannot lie past the end.
+        // The queue's leader would silently treat an offset past the end of the log as the end, so reject such an
+        // offset here. A position that is given in another way, such as a timestamp, needs no check.
         if let SeekTo::Offset(_) = to {
             self.plan_seek(queue, to).await?;
         }

@@ -3,7 +3,8 @@
 //! A redrive is an ordinary consumer of the source queue. It publishes each message directly to the target queue, and
 //! acknowledges the message only after the target has committed it. A failure can therefore duplicate a message, but
 //! never lose it. A message that cannot be moved stays unacknowledged, so that the redrive does not receive it again,
-//! and returns to the source queue when the redrive ends. `HELD_MAX` and `REDRIVE_TIME` limit one redrive.
+//! and returns to the source queue when the redrive ends. A redrive ends early if it runs too long (`REDRIVE_TIME`), or
+//! if too many messages cannot be moved (`HELD_MAX`).
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,17 +27,20 @@ use super::{
     Subscription,
 };
 
-/// The maximum number of unacknowledged messages of a redrive. Messages that cannot be moved count toward this limit
-/// until the redrive ends.
+/// The prefetch limit of the consumer that moves messages out of a dead-letter queue. A message that cannot be moved
+/// stays unacknowledged, so the consumer stops after this many failures.
 const HELD_MAX: u64 = 256;
-/// The time after which a redrive stops moving messages, because its caller is waiting for the response.
+/// The maximum time for which one request moves messages out of a dead-letter queue. The operator is waiting for the
+/// response, so the remaining messages are left for another request.
 const REDRIVE_TIME: Duration = Duration::from_secs(15);
-/// A redrive ends if it receives no message for this long. Other consumers have probably taken the remaining messages.
+/// Moving messages out of a dead-letter queue stops if the queue delivers none for this long. Other consumers have
+/// probably taken the remaining messages.
 const SILENCE: Duration = Duration::from_secs(2);
-/// How long a redrive waits at its end for the source queue's message counts to show that the moved messages are gone.
+/// After messages have been moved out of a dead-letter queue, how long to wait for the queue's message count to drop
+/// before reporting that count to the operator.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// The interval at which a redrive polls the source queue's message counts while it waits for them to show the moved
-/// messages as gone.
+/// The interval at which a dead-letter queue is polled until its message count excludes the messages that were just
+/// moved out of it.
 const AGAIN: Duration = Duration::from_millis(20);
 
 /// The result of a redrive.
@@ -52,8 +56,8 @@ pub struct Redriven {
     pub stayed: BTreeMap<String, u64>,
 }
 
-/// The reason why a redrive leaves a message in the source queue. Scripts depend on these error texts, because they are
-/// the keys of [`Redriven::stayed`].
+/// The reason why a message could not be moved out of a dead-letter queue. Scripts depend on these error texts, because
+/// the API's response counts the failures by text.
 #[derive(Debug, thiserror::Error)]
 enum NotMoved {
     #[error("the message cannot be read")]
@@ -107,8 +111,8 @@ impl Queues {
         Ok(Redriven { before, after, moved, stayed })
     }
 
-    /// Polls the source queue's counts until they reflect the moved messages, or until `SETTLE_TIME` has passed.
-    /// Polling is necessary because the leader does not respond to acknowledgements.
+    /// Polls a dead-letter queue until its message count has dropped by `moved`, or until a timeout, and returns the
+    /// latest numbers. Polling is necessary because the queue's leader does not confirm acknowledgements.
     async fn settled_counts(
         &self,
         queue: &Arc<Queue>,
@@ -129,8 +133,8 @@ impl Queues {
 }
 
 impl Redrive<'_> {
-    /// Consumes and moves messages until `wanted` messages have been handled, no more messages arrive, `REDRIVE_TIME`
-    /// has passed, or `HELD_MAX` messages could not be moved.
+    /// Consumes up to `wanted` messages from the dead-letter queue, and republishes each to its target queue. Stops
+    /// early if no more messages arrive, time runs out, or too many messages cannot be moved.
     async fn run(&mut self, wanted: u64, max_rate: Option<u32>) -> Result<(), ConsumeError> {
         let credit = u32::try_from(wanted.min(HELD_MAX)).unwrap_or(u32::MAX);
         let spec = ConsumerSpec { credit, max_rate, ..ConsumerSpec::default() };
@@ -153,8 +157,8 @@ impl Redrive<'_> {
         Ok(())
     }
 
-    /// Moves as many messages from the start of `messages` as fit in the memory budget for decompression. Returns the
-    /// number of messages handled, including those that could not be moved.
+    /// Republishes the first dead letters in `messages` to their target queues, as many as can be decompressed within a
+    /// memory limit. Returns how many were attempted, including those that failed.
     async fn take(&mut self, subscription: &Subscription, messages: &[Delivered]) -> usize {
         let mut unpacker = Unpacker::default();
         let mut moves = Vec::new();
@@ -184,9 +188,9 @@ impl Redrive<'_> {
         async move { Ok(publishing?.await?) }
     }
 
-    /// Chooses the target queue of a message, and builds the message to publish. Permissions are checked for every
-    /// message, because they can be revoked during the redrive, and because a publisher can forge the `x-death` header
-    /// that names the original queue.
+    /// Chooses the queue to which a dead letter is moved, and builds the message to publish. Permissions are checked
+    /// for every message, because they can be revoked at any time, and because a publisher can forge the `x-death`
+    /// header that names the original queue.
     fn prepare(&self, stored: &[u8], record: Option<Record>) -> Result<(Permit<Write, Arc<Queue>>, Message), NotMoved> {
         let access = self.queues.access();
         access.authorize(self.caller, Read, &**self.from)?;
@@ -208,8 +212,8 @@ impl Redrive<'_> {
         let target = access.authorize(self.caller, Write, target)?;
         let batch = content.to_batch(self.queues.clock().stamp_ms())?;
         let priority = content.properties.read().priority;
-        // `is_kept` tells a full target queue not to dead-letter the message when it rejects it, because the message
-        // then stays in the source queue.
+        // If the target queue is full and rejects the message, the message stays in the queue that it came from.
+        // `is_kept` tells the target not to dead-letter it as well, which would create a duplicate.
         let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
         Ok((target, Message { batch, options, unconfirmed: false, allows_duplicate: false }))
     }

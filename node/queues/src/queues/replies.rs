@@ -1,10 +1,10 @@
 //! Implements RabbitMQ's direct reply-to, with which an RPC client receives replies without declaring a queue.
 //!
-//! The requester consumes from the pseudo-queue `amq.rabbitmq.reply-to`, which opens a [`Mailbox`] in the memory of its
-//! node. When the requester publishes a request, `publication` replaces the property `reply_to` with the mailbox's
-//! address. The responder publishes its reply to the default exchange with that address as the routing key, and the
-//! responder's node sends the reply directly to the requester's node. The address contains a random secret, so only a
-//! client that has learned the address can write to the mailbox.
+//! The requester consumes from the pseudo-queue `amq.rabbitmq.reply-to`, which opens a [`Mailbox`], an in-memory buffer
+//! for replies, on the node that it is connected to. When the requester publishes a request, that node replaces the
+//! property `reply_to` with the mailbox's address. The responder publishes its reply to the default exchange with that
+//! address as the routing key, and the responder's node sends the reply directly to the requester's node. The address
+//! contains a random secret, so only a client that has learned the address can write to the mailbox.
 //!
 //! Replies are neither stored nor replicated, and are delivered at most once. A reply is lost if the requester or its
 //! node is gone, and is rejected if it would make the mailbox exceed `MAILBOX_BYTES_MAX`.
@@ -29,19 +29,23 @@ use super::Queues;
 
 /// The queue name that a requester consumes from, and sets as `reply_to`, to receive direct replies.
 pub const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";
-/// The prefix of a direct reply's routing key. The rest of the key is a [`ReplyAddress`].
+/// The prefix of the routing key of a direct reply-to response. The rest of the key identifies the waiting client, as
+/// `<node id>.<secret>`.
 pub const ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
-/// The maximum total size of the unread replies in one mailbox.
+/// The maximum total size of the direct reply-to responses that a node buffers for one RPC client. Further responses
+/// are rejected until the client reads some.
 const MAILBOX_BYTES_MAX: usize = 4 << 20;
-/// The minimum size that a reply counts toward `MAILBOX_BYTES_MAX`, so that the number of tiny replies is limited too.
+/// Each buffered direct reply-to response counts as at least this many bytes toward its client's limit, so that the
+/// number of tiny responses is limited too.
 const REPLY_BYTES: usize = 256;
-/// How long a reply is retried while there is no connection to the requester's node.
+/// How long a node retries sending a direct reply-to response while it has no connection to the RPC client's node.
 const CONNECTED: Duration = Duration::from_secs(2);
-/// The delay between two attempts to send a reply to another node.
+/// The delay between two attempts to send a direct reply-to response to the RPC client's node.
 const AGAIN: Duration = Duration::from_millis(20);
 
-/// Identifies a mailbox by the node that holds it and by a random secret.
+/// The address of an RPC client that uses direct reply-to: the node that the client is connected to, and a random
+/// secret that prevents other clients from guessing the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplyAddress {
     node: NodeId,
@@ -49,7 +53,8 @@ pub struct ReplyAddress {
 }
 
 impl ReplyAddress {
-    /// Returns the routing key with which a responder publishes to this mailbox through the default exchange.
+    /// Returns the routing key that an RPC server must use, on the default exchange, to send a response to this
+    /// address.
     pub(super) fn routing_key(self) -> ShortStr {
         ShortStr::shortened(&format!("{ADDRESS_PREFIX}{self}"))
     }
@@ -76,32 +81,34 @@ impl FromStr for ReplyAddress {
     }
 }
 
-/// The result of sending a direct reply.
+/// Whether a direct reply-to response reached the node of the RPC client that waits for it, and was accepted there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyOutcome {
-    /// The mailbox accepted the reply.
+    /// The RPC client's node has buffered the response for delivery to the client.
     Taken,
-    /// The mailbox is full, because the requester reads too slowly.
+    /// The response was dropped, because the RPC client has too many unread responses.
     Full,
-    /// The mailbox does not exist, or its node is down or unreachable.
+    /// The response has no receiver: the RPC client has stopped consuming replies, or its node cannot be reached.
     Gone,
 }
 
-/// A reply that waits in a mailbox, encoded as a batch of one record. Dropping it frees its space in the mailbox.
+/// A direct reply-to response that waits in memory for delivery to its RPC client, encoded as a batch of one record.
+/// Dropping it makes room for further responses.
 pub struct Reply {
     pub batch: Bytes,
     _room: OwnedSemaphorePermit,
 }
 
-/// The open mailboxes of this node, indexed by the secret in their address.
+/// The response buffers of this node's direct reply-to clients, indexed by the random secret in each client's reply
+/// address.
 #[derive(Default)]
 pub(super) struct Replies(Mutex<BTreeMap<u128, Slot>>);
 
-/// The sending side of a mailbox.
+/// The sending end of the channel that carries direct reply-to responses to one RPC client.
 struct Slot {
     replies: mpsc::UnboundedSender<Reply>,
-    /// One semaphore permit for each free byte of the mailbox. The permits limit the otherwise unbounded channel
-    /// `replies`.
+    /// One semaphore permit for each byte of responses that may still be buffered for the RPC client. The permits limit
+    /// the otherwise unbounded channel `replies`.
     room: Arc<Semaphore>,
 }
 
@@ -110,15 +117,15 @@ impl Replies {
         self.0.lock()
     }
 
-    /// Puts a reply into the mailbox on this node whose address contains `secret`. If `batch` is `None`, only checks
-    /// that the mailbox exists.
+    /// Buffers a direct reply-to response for the local RPC client whose reply address contains `secret`. If `batch` is
+    /// `None`, only checks that the client is still waiting for responses.
     pub(super) fn put(&self, secret: u128, batch: Option<Bytes>) -> Response {
         let slots = self.slots();
         let Some(slot) = slots.get(&secret) else { return Response::NotHere };
         let Some(batch) = batch else { return Response::Done };
 
-        // Count an oversized reply as only `MAILBOX_BYTES_MAX` bytes, so that an empty mailbox accepts a reply of any
-        // size.
+        // Count a response that is larger than the client's whole buffer as exactly filling it, so that an empty buffer
+        // accepts a response of any size.
         let bytes = batch.len().clamp(REPLY_BYTES, MAILBOX_BYTES_MAX) as u32;
         let Ok(room) = slot.room.clone().try_acquire_many_owned(bytes) else { return Response::Full };
         match slot.replies.send(Reply { batch, _room: room }) {
@@ -128,7 +135,8 @@ impl Replies {
     }
 }
 
-/// Receives the direct replies for one requester. Dropping the mailbox makes its address invalid.
+/// The in-memory buffer from which one RPC client receives its direct reply-to responses. After it is dropped,
+/// responses to the client's address are unroutable.
 pub struct Mailbox {
     queues: Queues,
     pub address: ReplyAddress,
@@ -152,7 +160,8 @@ impl ReplyOutcome {
 }
 
 impl Queues {
-    /// Opens an in-memory mailbox on this node, in which one requester receives its direct replies.
+    /// Creates a reply address and an in-memory response buffer for an RPC client that starts to consume from
+    /// `amq.rabbitmq.reply-to`.
     pub fn open_mailbox(&self) -> Mailbox {
         let (replies, inbox) = mpsc::unbounded_channel();
         let address = ReplyAddress { node: self.node_id(), secret: rand::random() };
@@ -161,8 +170,9 @@ impl Queues {
         Mailbox { queues: self.clone(), address, inbox }
     }
 
-    /// Sends a reply to the mailbox at `to`. If `batch` is `None`, only checks that the mailbox exists. Replies arrive
-    /// in the order of the calls, except while the connection to the mailbox's node is being established.
+    /// Sends a direct reply-to response to the RPC client at the address `to`. If `batch` is `None`, only checks that
+    /// the client is still there. Responses arrive in the order of the calls, except while the connection to the
+    /// client's node is being established.
     pub fn reply(&self, to: ReplyAddress, batch: Option<Bytes>) -> BoxFuture<'static, ReplyOutcome> {
         if !self.is_alive(to.node) {
             return ready(ReplyOutcome::Gone).boxed();
@@ -185,8 +195,8 @@ impl Queues {
             )
         };
 
-        // Send the first attempt before returning the future, so that the order of the calls determines the order of
-        // the replies.
+        // Start the first attempt before returning the future, so that RPC responses are sent in the order of the calls
+        // to this function, and not in the order in which the futures are polled.
         let mut answer = send();
         async move {
             loop {

@@ -1,14 +1,15 @@
-//! Restores a Redis stream, a JetStream stream or a bucket from a backup, for `flotilla restore` (ADR 018).
+//! Restores a Redis stream, a JetStream stream or a NATS key-value bucket from a backup, for `flotilla restore` (ADR
+//! 018).
 //!
 //! Producing the records to a topic is not enough for these streams: clients also depend on their offsets, entry ids
 //! and other replicated state. [`StreamRestore::begin`] therefore creates a new stream, and puts its log into a loading
 //! state in which it rejects publishers. The command then calls [`StreamRestore::advance`] with each chunk of records,
-//! and finally with the rest of the stream's state, which opens the stream to clients. `strings` handles the log of
-//! Redis strings, of which a cluster has only one.
+//! and finally with the rest of the stream's state, which opens the stream to clients. `strings` restores Redis string
+//! keys (`SET`, `GET`), which all share one internal log.
 //!
-//! A restore never changes an existing stream. A JetStream stream gets its subjects only after its log has begun to
-//! reject publishers. If a client writes to the new stream before the load begins, the restore fails. An interrupted
-//! restore leaves the stream in the loading state.
+//! A restore never changes an existing stream. A new JetStream stream starts to listen on its NATS subjects only once
+//! it is in the loading state. If a client writes to the new stream before the load begins, the restore fails. An
+//! interrupted restore leaves the stream in the loading state.
 mod strings;
 
 use std::collections::BTreeMap;
@@ -42,9 +43,9 @@ pub struct RestoreRequest {
 /// Describes the stream that a restore has created, or would create in a dry run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestorePlan {
-    /// The name of the stream's topic.
+    /// The name of the Kafka topic that stores the restored stream's records.
     pub topic: String,
-    /// The id of the stream's topic, or `None` in a dry run.
+    /// The id of the topic that was created for the restored stream, or `None` in a dry run.
     pub topic_id: Option<String>,
     /// The NATS subjects that the restored stream does not get, because they overlap the subjects of an existing
     /// stream. Maps each such subject to the name of that existing stream.
@@ -55,8 +56,8 @@ pub struct RestorePlan {
 
 #[derive(Debug, thiserror::Error)]
 pub enum NotRestored {
-    /// This cluster cannot restore the stream, although the records can be restored as a plain topic. Nothing has
-    /// changed.
+    /// This cluster cannot recreate the backup as a Redis or NATS stream, for example because the virtual host is
+    /// missing. Nothing has changed, and the records can still be restored as a plain Kafka topic.
     #[error("{0}")]
     Unsuited(String),
     #[error("{0} already exists, and a restore writes only to a new stream")]
@@ -74,7 +75,8 @@ pub enum NotRestored {
     Stream(#[from] StreamError),
 }
 
-/// Prepares a stream for a restore from a backup, and loads its state.
+/// Recreates a Redis stream, a JetStream stream or a NATS key-value bucket from a backup, with its original offsets and
+/// entry ids.
 #[derive(Clone)]
 pub struct StreamRestore {
     cluster: Cluster,
@@ -88,8 +90,8 @@ impl StreamRestore {
         Self { cluster, delivery, topology, streams }
     }
 
-    /// Validates a restore request and, unless it is a dry run, creates the stream. The stream rejects publishers until
-    /// the last step of the restore, [`LoadStep::End`].
+    /// Validates a request to restore a stream from a backup and, unless it is a dry run, creates the empty stream. The
+    /// stream rejects publishers until the whole backup has been loaded.
     pub async fn begin(&self, caller: &Caller, request: RestoreRequest) -> Result<RestorePlan, NotRestored> {
         let RestoreRequest { cluster_id, mut stream, outline, dry_run } = request;
         let (vhost, name) = (stream.vhost.clone(), stream.name.clone());
@@ -143,8 +145,9 @@ impl StreamRestore {
         name: &str,
         outline: Outline,
     ) -> Result<TopicId, NotRestored> {
-        // Create a JetStream stream without its subjects, and add them once its log rejects publishers. Otherwise, the
-        // stream could capture a published message first, and a backup can be loaded only into an unused log.
+        // A backup can be loaded only into a stream that has never been written to. So create a JetStream stream
+        // without NATS subjects, where no published message can reach it, and add the subjects once it rejects
+        // publishers.
         let mut listening: Option<PutStream> = None;
         if let TopologyChange::PutStream(Named(put)) = &mut creation {
             listening = Some(put.clone());
@@ -165,15 +168,15 @@ impl StreamRestore {
     async fn begin_load(&self, queue: &Arc<Queue>, outline: Outline) -> Result<(), NotRestored> {
         let stream = Permit::node(StreamHandle::from_queue(queue.clone()));
         match self.delivery.streams().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
-            // A backup can be loaded only into an unused log, so this rejection means that a client has already written
-            // to the new stream.
+            // A backup can be loaded only into a stream that has never been written to, so this rejection means that a
+            // client wrote to the new stream first.
             Err(StreamError::Refused(_)) => Err(NotRestored::Taken(queue.name.clone())),
             begun => Ok(begun?),
         }
     }
 
-    /// Applies the next step of a restore. `step` is an encoded [`LoadStep`]. The stream is identified by its topic id,
-    /// so that a delayed step cannot reach a later stream of the same name.
+    /// Loads the next part of a backup, such as a chunk of records, into a stream that is being restored. The stream is
+    /// identified by its topic id, so that a delayed request cannot reach a later stream of the same name.
     pub async fn advance(&self, caller: &Caller, topic: TopicId, step: Bytes) -> Result<(), NotRestored> {
         let queue = self.cluster.image().queue_of_topic(topic).cloned().ok_or(StreamError::Deleted)?;
         let stream = self.cluster.access().authorize(caller, Write, StreamHandle::from_queue(queue))?;
@@ -181,8 +184,8 @@ impl StreamRestore {
     }
 }
 
-/// Removes from `stream` the subjects that overlap those of an existing stream. Returns each removed subject with the
-/// name of that existing stream.
+/// Removes from a stream to be restored the NATS subjects that overlap those of an existing stream, because a subject
+/// can belong to only one stream. Returns each removed subject with the name of the existing stream.
 fn give_up_subjects(stream: &mut StreamDeclaration, image: &Image) -> BTreeMap<String, String> {
     let mut unbound = BTreeMap::new();
     let Some(rules) = &mut stream.rules else { return unbound };

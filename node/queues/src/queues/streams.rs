@@ -3,10 +3,12 @@
 //! Redis clients name a stream by a key, have no virtual hosts, and are authorized by Kafka's ACLs. [`StreamLogs`]
 //! resolves a key to the stream or queue of that name in the virtual host `/`, or else to a topic of that name with one
 //! partition. It creates and deletes streams through `QueueTopology`; `node_delivery` reads and writes their entries.
-//! Redis strings do not have a log each: `strings` manages the one internal log that stores all of them.
+//! Redis strings do not have a log each: `strings` manages the one internal log that stores all string keys (`SET`,
+//! `GET`).
 //!
-//! Lookups read this node's metadata image, which may lag behind the controller. Creations and deletions fail if the
-//! controller is unreachable. If two clients create the same key concurrently, both succeed and use the same stream.
+//! Lookups read this node's copy of the cluster metadata, which may lag behind the controller. Creations and deletions
+//! fail if the controller is unreachable. If two clients create the same key concurrently, both succeed and use the
+//! same stream.
 pub(super) mod strings;
 
 use model::PartitionIndex;
@@ -21,12 +23,12 @@ use node_delivery::{Delivery, StreamError, StreamHandle};
 
 use super::{QueueDeletion, QueueTopology, TopologyFailure};
 
-/// The reason why an operation on a Redis key failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum KeyError {
     #[error("topic {0} has several partitions, or is internal; only a topic of one partition can be used as a stream")]
     NoStream(String),
-    /// The key holds a value of a different type. The text is that of Redis' error `WRONGTYPE`.
+    /// The Redis key holds a different type than the command expects, as with `GET` on a stream. The text is that of
+    /// Redis' error `WRONGTYPE`.
     #[error("Operation against a key holding the wrong kind of value")]
     WrongType,
     #[error(
@@ -50,7 +52,8 @@ pub enum KeyError {
     Topology(#[from] TopologyFailure),
 }
 
-/// Finds, creates and deletes the logs behind Redis keys.
+/// Finds, creates and deletes the replicated logs that store Redis data: one log for each Redis stream, and one shared
+/// log for all string keys.
 #[derive(Clone)]
 pub struct StreamLogs {
     cluster: Cluster,
@@ -71,8 +74,9 @@ impl StreamLogs {
         Self { cluster, log, delivery, topology, deletion }
     }
 
-    /// Looks up the stream of a key, and authorizes the caller to perform `action` on it. The permission is checked
-    /// even if the key does not exist, so that an unauthorized caller cannot learn which keys exist.
+    /// Looks up the stream that a Redis key names, and checks that the caller may perform `action` on it. The
+    /// permission is checked even if the key does not exist, so that an unauthorized caller cannot learn which keys
+    /// exist.
     pub fn stream_for<A: Action>(
         &self,
         caller: &Caller,
@@ -88,8 +92,8 @@ impl StreamLogs {
         }
     }
 
-    /// Looks up the stream of a key in this node's metadata image, without checking permissions. Fails if the key names
-    /// an internal topic or a topic with several partitions.
+    /// Looks up the stream, queue or topic that a Redis key names in this node's copy of the cluster metadata, without
+    /// checking permissions. Fails if the key names an internal topic or a topic with several partitions.
     pub fn get(&self, key: &str) -> Result<Option<StreamHandle>, KeyError> {
         if let Some(queue) = self.topology.queue(DEFAULT_VHOST, key) {
             return Ok(Some(StreamHandle::from_queue(queue)));
@@ -123,8 +127,8 @@ impl StreamLogs {
         }
     }
 
-    /// Deletes a stream with its topic and its consumer groups, but never a later stream of the same name. Fails for
-    /// the kinds of log that Redis clients must not delete, such as a queue or a sealed JetStream stream.
+    /// Deletes a stream for a Redis client, including its consumer groups. A newer stream of the same name is not
+    /// affected. Fails for what Redis clients may not delete, such as a RabbitMQ queue or a read-only JetStream stream.
     pub async fn delete(&self, caller: &Caller, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
         self.cluster.access().throttle_of(caller).mutate().await;
         self.deletion.learn_seal(stream.queue()).await?;

@@ -3,9 +3,10 @@
 //!
 //! All nodes must agree on the topology, but routing a message must not need a request to another node. Every change is
 //! therefore a command to the controller, whereas lookups and routing read the node's own copy of the metadata, its
-//! *image*. [`QueueTopology`] converts a change to the variant that the cluster's `storage.version` allows, authorizes
-//! it, and proposes it. One command creates both a queue and its topic. When the call returns, the change is in this
-//! node's image, and in the image of every other live node that responded in time.
+//! *image*. [`QueueTopology`] encodes a change in a command format that every node can read (according to the cluster's
+//! `storage.version`), authorizes it, and proposes it. One command creates both a queue and the topic that stores its
+//! messages. When the call returns, the change is in this node's image, and in the image of every other live node that
+//! responded in time.
 //!
 //! If the controller rejects a change, nothing has changed. If the controller is unavailable, the outcome is unknown;
 //! declarations are idempotent, so the client can retry. The declaration of an existing queue can race with the
@@ -66,18 +67,19 @@ const AT_ONCE: usize = 32;
 /// The maximum number of attempts to declare a queue. An attempt is repeated only if the queue was deleted during it.
 const DECLARATION_ATTEMPTS: usize = 5;
 
-/// The result of a queue declaration: the new or existing queue, and its message counts.
+/// The queue that a declaration has created or found, and its numbers of messages and consumers.
 pub struct DeclaredQueue {
     pub queue: Arc<Queue>,
-    /// The queue's message counts. An error means that the queue's leader has not postponed the queue's expiry. The
-    /// queue may then be deleted as unused, so the client must not be told that the declaration succeeded.
+    /// The queue's numbers of messages and consumers, for `queue.declare-ok`. After an error, the queue's expiry timer
+    /// (`x-expires`) may not have been reset, so the client must not be told that the declaration succeeded.
     pub counts: Result<QueueCounts, ConsumeError>,
 }
 
-/// The reason why a topology change failed, or why its outcome is unknown.
+/// The reason why a change to a virtual host, exchange, queue, binding or policy failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TopologyFailure {
-    /// The change is invalid or conflicts with the existing topology. Nothing has changed.
+    /// The request is invalid or conflicts with an existing definition, for example a queue that is declared again with
+    /// different arguments. Nothing has changed.
     #[error(transparent)]
     Refused(#[from] TopologyError),
     /// The controller or the queue's leader is unreachable, or its response was lost. The change may have been applied.
@@ -93,8 +95,9 @@ impl From<Error> for TopologyFailure {
     }
 }
 
-/// Appends advice to the error for a queue whose name belongs to a topic with several partitions. The controller cannot
-/// add the advice itself: its error text is the result of a replicated command, and must be the same in every release.
+/// A queue cannot have the same name as a Kafka topic with several partitions. This appends advice for the user to that
+/// error. The controller cannot add the advice itself, because the result of a replicated command must be the same in
+/// every release.
 fn with_remedy(mut failure: TopologyFailure) -> TopologyFailure {
     if let TopologyFailure::Refused(TopologyError::Precondition(why)) = &mut failure
         && why.ends_with("a single partition can be a queue")
@@ -113,7 +116,8 @@ fn default_vhost() -> String {
 pub struct QueueTopology {
     cluster: Cluster,
     delivery: Delivery,
-    /// Limits the rate of the warnings about clients that treat an ordinary queue as a stream.
+    /// Limits how often the node warns that a client expects a RabbitMQ stream but uses an ordinary queue, for example
+    /// by setting `x-stream-offset`.
     mistaken_streams: Arc<LogLimit>,
 }
 
@@ -122,14 +126,14 @@ impl QueueTopology {
         Self { cluster, delivery, mistaken_streams: Arc::default() }
     }
 
-    /// Returns the identity that marks a connection's exclusive queues: this node, its current process, and
-    /// `connection`, which is the connection's number within the process.
+    /// Returns the cluster-wide id of a client connection, which is stored as the owner of its exclusive queues. The id
+    /// consists of the node id, an id that changes whenever the node restarts, and the number `connection`.
     pub fn owner(&self, connection: u64) -> Owner {
         Owner { node: self.cluster.node_id(), boot: self.cluster.peers.directory().boot(), connection }
     }
 
-    /// Creates a queue with its topic. If the queue exists, postpones its automatic deletion as unused. If `name` is
-    /// empty, the server generates a name.
+    /// Creates a queue and the topic that stores its messages. If the queue exists, resets its expiry timer
+    /// (`x-expires`). If `name` is empty, the server generates a name.
     ///
     /// # Errors
     /// The declaration is rejected, the controller is unreachable, or the leader of an expiring or auto-delete queue is
@@ -146,9 +150,9 @@ impl QueueTopology {
         Ok(queue)
     }
 
-    /// Declares a queue like [`Self::declare_queue`], and also returns its message counts. If the queue is being
-    /// deleted, the declaration waits for the deletion and creates a new queue. If `wants_counts` is false, the counts
-    /// are zero, except for an existing queue that is auto-delete or has an expiry.
+    /// Declares a queue, and returns it with its numbers of messages and consumers. If the queue is being deleted,
+    /// waits for the deletion and creates a new queue. Without `wants_counts`, the numbers may be zero even if the
+    /// queue has messages.
     ///
     /// # Errors
     /// The declaration is rejected, or the controller is unreachable.
@@ -188,8 +192,8 @@ impl QueueTopology {
         let topic = random_topic_id();
         let name = if server_named { format!("{GENERATED}{topic}") } else { name.to_owned() };
 
-        // The queue type `stream` creates a stream only if streams are enabled in the cluster, and otherwise an
-        // ordinary queue. This node makes that permanent decision, so its metadata must be up to date.
+        // A declaration with `x-queue-type: stream` creates a stream only if an operator has enabled streams, and
+        // otherwise an ordinary queue. The choice is permanent, so refresh this node's copy of that setting first.
         let may_be_stream = self.cluster.image().streams().has_stream_type(vhost, &spec)
             && self.cluster.image().require(Level::V4).is_ok();
         if may_be_stream && self.queue(vhost, &name).is_none() {
@@ -200,10 +204,10 @@ impl QueueTopology {
         }
 
         let new = NewQueue { name: name.clone(), spec: spec.clone(), topic, server_named };
-        // To save a round trip, ask an existing queue for its message counts while the controller handles the
-        // declaration. An expiring or auto-delete queue is asked only afterward, with a request that also postpones its
-        // deletion: the queue could expire while the controller decides, and a rejected declaration must not keep it
-        // alive.
+        // To save a round trip, ask an existing queue for its message count while the controller handles the
+        // declaration. For an expiring or auto-delete queue, wait for the controller instead. That queue's request also
+        // postpones its deletion, which must happen only if the declaration is accepted, and the queue could expire in
+        // the meantime.
         let known = self.queue(vhost, &name).filter(|known| wants_counts && !self.is_deleted_when_unused(known));
         let gateway = self.delivery.queues();
         let counting = OptionFuture::from(known.as_ref().map(|known| gateway.counts(known)));
@@ -212,8 +216,9 @@ impl QueueTopology {
 
         let Some(queue) = self.queue(vhost, &name) else { return Ok(None) };
         self.warn_unless_stream(&queue);
-        // Reject the declaration if the queue has a different value for the argument `x-ordered-by`. The controller
-        // does not compare that argument, and a concurrent declaration may have created the queue first.
+        // Reject the declaration if the existing queue has a different `x-ordered-by` argument, which selects per-key
+        // message ordering. The controller does not compare that argument, and a concurrent declaration may have
+        // created the queue first.
         queue.check_same_order(&spec)?;
 
         // A queue that this declaration has just created is empty, so return zero counts without waiting for the queue
@@ -223,8 +228,8 @@ impl QueueTopology {
             return Ok(Some(DeclaredQueue { queue, counts: Ok(QueueCounts::default()) }));
         }
 
-        // The message counts that were requested during the declaration are valid only if the queue has not been
-        // replaced in the meantime.
+        // Use the message count that was fetched in parallel with the declaration only if the queue has not been
+        // deleted and recreated in the meantime.
         let is_same = known.is_some_and(|known| Arc::ptr_eq(&known, &queue));
         let counts = match counted {
             Some(counts) if is_same && !self.is_deleted_when_unused(&queue) => counts,
@@ -233,8 +238,8 @@ impl QueueTopology {
         let counts = match counts {
             Err(ConsumeError::NotFound) if planted::is(Bug::ExpiredQueueDeclared) => Ok(QueueCounts::default()),
             Err(ConsumeError::NotFound) => return Ok(None),
-            // This queue is never deleted as unused, so its leader need not learn of the declaration. Succeed with zero
-            // counts even if the leader does not respond.
+            // The queue's leader did not return a message count. The queue neither expires nor auto-deletes, so there
+            // is no timer that the leader had to reset: let the declaration succeed, and report zero messages.
             Err(_) if !self.is_deleted_when_unused(&queue) => Ok(QueueCounts::default()),
             counts => counts,
         };
@@ -247,8 +252,8 @@ impl QueueTopology {
         !queue.is_stream() && (queue.spec.auto_delete || self.rules(queue).arguments.expires_ms.is_some())
     }
 
-    /// Deletes the queue with this name and its bindings. Also deletes the queue's topic, unless the topic existed
-    /// before the queue.
+    /// Deletes a queue and its bindings. Also deletes the Kafka topic that stores the queue's messages, unless the
+    /// queue was declared on a topic that already existed.
     ///
     /// # Errors
     /// The deletion is rejected, or the controller is unreachable.
@@ -257,8 +262,7 @@ impl QueueTopology {
         self.change(caller, vhost, TopologyChange::DeleteQueue { name, topic: None }).await
     }
 
-    /// Deletes exactly this queue, which is identified by its topic id, and never a later queue of the same name.
-    /// Succeeds if the queue is already deleted.
+    /// Deletes the given queue, but never a newer queue of the same name. Succeeds if the queue is already deleted.
     pub async fn delete_this_queue(&self, queue: &Permit<Configure, Arc<Queue>>) -> Result<(), TopologyFailure> {
         let change = TopologyChange::DeleteQueue { name: queue.name.clone(), topic: Some(queue.topic) };
         match self.change(&Caller::owner(), &queue.vhost, change).await {
@@ -314,8 +318,8 @@ impl QueueTopology {
         self.change(caller, vhost, TopologyChange::Unbind(binding)).await
     }
 
-    /// Commits a topology change through the controller. Then waits briefly until all live nodes have the change,
-    /// because the client may immediately use the result through another node.
+    /// Commits a change, such as a new queue or binding, through the controller. Then waits briefly until all live
+    /// nodes know of the change, because the client may immediately use the result through another node.
     pub(crate) async fn change(
         &self,
         caller: &Caller,
@@ -330,25 +334,26 @@ impl QueueTopology {
         Ok(())
     }
 
-    /// Brings this node's metadata image up to date, by committing a command that has no effect: it adds the default
-    /// virtual host, which always exists.
+    /// Brings this node's copy of the cluster metadata up to date, by committing a controller command that has no
+    /// effect: it adds the default virtual host, which always exists.
     pub(crate) async fn refresh(&self) -> Result<(), TopologyFailure> {
         self.propose(&Caller::owner(), TopologyCommand { vhost: default_vhost(), change: TopologyChange::AddVhost })
             .await?;
         Ok(())
     }
 
-    /// Commits a command, and returns the version of the metadata image that contains it. Other nodes may not have that
-    /// version yet.
+    /// Commits a change, such as a new queue, through the controller. Returns the version of the cluster metadata that
+    /// includes the change, without waiting for other nodes to receive that version.
     async fn commit(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
         let adds_vhost = matches!(command.change, TopologyChange::AddVhost | TopologyChange::AddVhostAs(_));
         if adds_vhost && matches!(caller.principal, Principal::User { .. }) {
             return self.add_own_vhost(caller, command).await;
         }
 
-        // A queue that takes over an existing topic needs permissions on that topic, and only the controller knows for
-        // certain whether the topic exists. So first propose a form of the declaration that cannot take over a topic.
-        // If it is rejected and the topic exists, propose the original form, which requires those permissions.
+        // A new queue with the name of an existing Kafka topic stores its messages in that topic, which needs
+        // permissions on the topic. Only the controller knows for certain whether the topic exists. So first propose
+        // the declaration with the condition that no such topic exists. If that fails and the topic exists, propose it
+        // again without the condition, which checks the permissions on the topic.
         if self.cluster.access().switches().authorization != Authorization::Open
             && let Some(change) = command.change.apart()
         {
@@ -360,13 +365,15 @@ impl QueueTopology {
         self.propose(caller, command).await
     }
 
-    /// Predicts which variant of a queue declaration `commit` would commit: the one that takes over an existing topic,
-    /// or the one that cannot. The variants need different permissions, which a dry run checks.
+    /// Returns the command whose permissions a dry run of a queue declaration must check. If a Kafka topic with the
+    /// queue's name exists, the queue would store its messages there, so the command also needs permissions on that
+    /// topic.
     fn as_committed(&self, vhost: &str, change: TopologyChange) -> TopologyChange {
         if self.takes_topic(vhost, &change) { change } else { change.apart().unwrap_or(change) }
     }
 
-    /// Returns whether the change declares a queue on a topic that already exists.
+    /// Returns whether `change` declares a new queue that would store its messages in an existing Kafka topic of the
+    /// same name.
     fn takes_topic(&self, vhost: &str, change: &TopologyChange) -> bool {
         change.new_queue().is_some_and(|new| self.cluster.image().would_take_topic(vhost, &new.name))
     }
@@ -391,7 +398,7 @@ impl QueueTopology {
         Ok(reply.version)
     }
 
-    /// Looks up a queue by name in this node's metadata image.
+    /// Looks up a queue by name in this node's copy of the cluster metadata, which may lag behind the controller.
     pub fn queue(&self, vhost: &str, name: &str) -> Option<Arc<Queue>> {
         self.cluster.image.borrow().topology.vhost(vhost)?.queue(name).cloned()
     }
@@ -414,7 +421,8 @@ impl QueueTopology {
         }
     }
 
-    /// Looks up an exchange by name in this node's metadata image. Returns `None` for the default exchange.
+    /// Looks up an exchange by name in this node's copy of the cluster metadata. Returns `None` for the default
+    /// exchange.
     pub fn exchange(&self, vhost: &str, name: &str) -> Option<Arc<Exchange>> {
         self.cluster.image.borrow().topology.vhost(vhost)?.exchange(name).cloned()
     }
@@ -424,8 +432,8 @@ impl QueueTopology {
         self.change(caller, name, TopologyChange::AddVhost).await
     }
 
-    /// Creates a virtual host if it does not exist, and sets its description, tags and default queue type. These are
-    /// discarded while the cluster's `storage.version` is below 3.
+    /// Creates a virtual host if it does not exist, and sets its description, tags and default queue type. These three
+    /// are discarded if the cluster's storage format is too old to hold them (`storage.version` below 3).
     ///
     /// # Errors
     /// The change is rejected, or the controller is unreachable.
@@ -464,8 +472,8 @@ impl QueueTopology {
         self.cluster.image.borrow().topology.vhost(vhost).is_some()
     }
 
-    /// Returns the queues that receive a message published to `exchange`, according to this node's metadata image. A
-    /// policy can supply the alternate exchange of any exchange on the route.
+    /// Returns the queues that receive a message published to `exchange`, according to this node's copy of the
+    /// bindings. Alternate exchanges are followed, including those that a policy sets.
     ///
     /// # Errors
     /// The virtual host or the exchange does not exist.

@@ -1,36 +1,37 @@
-//! Decides how much queue history a node deletes when its disk is nearly full.
+//! Decides how many bytes of already consumed queue messages a node deletes when its disk is nearly full.
 //!
-//! The storage engine needs time to turn deleted data into free space. To avoid deleting more history than necessary,
-//! space that is about to be freed counts as free. This allowance has a timeout, because retention can keep the engine
-//! busy forever without freeing enough space.
+//! The storage engine needs time to turn deleted data into free space. To avoid deleting more messages than necessary,
+//! the node counts space that is about to be freed as free. It does so only for a limited time, because routine
+//! deletions by retention can keep the engine busy forever without freeing enough space.
 use std::time::Duration;
 
 use storage::engine::DiskUsage;
 
-/// How long a node that is low on disk space postpones deleting queue history while the storage engine is reclaiming
-/// space. The engine needs this time to measure how much its recent deletions will free.
+/// How long a node that is low on disk space postpones deleting consumed messages, so that the storage engine can
+/// measure how much space earlier deletions will free.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node that is low on disk space counts deleted but not yet reclaimed data as free space. The timeout does
-/// not apply while the storage engine is reclaiming enough to reach the free-space target by itself.
+/// How long a node that is low on disk space counts deleted data that is still on disk as free space. After this time,
+/// the node deletes more consumed messages, unless the storage engine is already freeing enough space.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One measurement of a disk that is nearly full.
+/// A measurement of a nearly full disk: how much space is free, and how much deleted data is still on the disk.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub disk: DiskUsage,
-    /// The bytes of deleted records that the replicas have not yet removed from the storage engine.
+    /// The bytes of records that are logically deleted, for example by retention, but that this node has not yet told
+    /// its storage engine to remove.
     pub unpurged: u64,
 }
 
-/// Returns how many bytes of history to delete so that the disk has `wanted_free` bytes free. `waited` is the time
-/// since the shortage began, or since history was last deleted.
+/// Returns how many bytes of consumed messages to delete so that the disk has `wanted_free` bytes free. `waited` is the
+/// time since the disk ran low, or since the previous deletion.
 ///
-/// The result is the smaller of the amounts for two consecutive samples. One sample can miss a deletion, because a
-/// deletion that waits in the write queue is counted by neither the replica nor the storage engine.
+/// The amount is computed for two consecutive measurements, and the smaller one is returned. A single measurement can
+/// overlook space that is about to be freed, if the deletion is still on its way to the storage engine.
 pub(super) fn bytes_to_delete(wanted_free: u64, samples: [Sample; 2], waited: Duration) -> u64 {
     let [earlier, later] = samples.map(|Sample { disk, unpurged }| {
-        // On a large disk, the storage engine can need minutes to rewrite the files that contain deleted data. Deleting
-        // history would not help, because that space would wait for the same rewrite.
+        // The storage engine is already freeing enough space, although rewriting its files can take minutes on a large
+        // disk. Deleting more messages would not free space any sooner.
         if disk.is_reclaiming && disk.reclaimable >= wanted_free {
             return 0;
         }

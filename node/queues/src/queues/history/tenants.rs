@@ -1,8 +1,9 @@
-//! Deletes queue history before it exhausts the disk quota of a *tenant*, which is a virtual host or a topic prefix.
+//! Deletes already consumed queue messages before they exhaust the disk quota of a *tenant*, which is a virtual host or
+//! a topic prefix.
 //!
-//! Each node periodically compares the tenants' usage with their quotas, and trims the queues that it leads. Invariant:
-//! this deletes only history that could also be deleted for a full disk, and only from the queues of the tenant whose
-//! quota is nearly reached.
+//! Each node periodically compares the tenants' usage with their quotas, and deletes from the queues that it leads.
+//! Invariant: a node deletes only messages that it could also delete if its disk were full, and only from the queues of
+//! the tenant whose quota is nearly reached.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::TopicId;
@@ -14,21 +15,22 @@ use tokio::time::sleep;
 use super::{CHECK_INTERVAL, TRIM_DELAY};
 use crate::queues::QueueHistory;
 
-/// A tenant's queue history (settled messages) is deleted when the tenant uses more than this percentage of its disk
-/// quota. The value is below the threshold of the health warning about disk quotas, so that deletable history does not
-/// trigger that warning.
+/// When a virtual host or a topic prefix uses more than this percentage of its disk quota, the already consumed
+/// messages of its queues are deleted. The value is below the threshold of the health warning about disk quotas, so
+/// that deletable messages do not trigger that warning.
 const RECLAIM_PERCENT: u64 = 70;
 
-/// A number of bytes of settled messages in one tenant's queues, and the topics of those queues.
+/// The topics of the queues that share one disk quota, and how many bytes of their consumed messages can or should be
+/// deleted.
 #[derive(Default)]
 struct TenantHistory {
     topics: BTreeSet<TopicId>,
     bytes: u64,
 }
 
-/// Returns how many bytes of queue history this node deletes to bring a tenant down to `RECLAIM_PERCENT` of its disk
-/// quota. All nodes see the same excess, so each node deletes only a share, in proportion to the history of the queues
-/// that it leads (`led_bytes`).
+/// Returns how many bytes of consumed messages this node deletes when a disk quota is nearly reached. All nodes see the
+/// same excess usage, so each node deletes only a share of it, in proportion to the consumed bytes in the queues that
+/// it leads (`led_bytes`).
 fn share_of_excess(usage: DiskQuotaUsage, led_bytes: u64) -> u64 {
     let excess = u128::from(usage.bytes_above(RECLAIM_PERCENT));
     let share = (excess * u128::from(led_bytes)).div_ceil(u128::from(usage.used_bytes));
@@ -36,7 +38,8 @@ fn share_of_excess(usage: DiskQuotaUsage, led_bytes: u64) -> u64 {
 }
 
 impl QueueHistory {
-    /// Periodically deletes the history of tenants that are close to their disk quotas. Never returns.
+    /// Periodically deletes already consumed queue messages in each virtual host or topic prefix that is close to its
+    /// disk quota. Never returns.
     #[doc(hidden)]
     pub async fn reclaim_tenant_history(self) {
         let logged = LogLimit::default();
@@ -60,8 +63,8 @@ impl QueueHistory {
         }
     }
 
-    /// Returns, for each tenant that is close to its quota, how much history to delete from the queues that this node
-    /// leads.
+    /// Returns, for each disk quota that is nearly reached, how many bytes of consumed messages to delete from the
+    /// queues that this node leads.
     fn plan_deletions(&self) -> Vec<TenantHistory> {
         let mut usage = self.cluster.disk_quotas().usage();
         usage.retain(|_, usage| usage.is_current && usage.bytes_above(RECLAIM_PERCENT) > 0);

@@ -1,5 +1,5 @@
-//! Shows which queues have received the dead letters of a queue, and to which queues a redrive would return the dead
-//! letters that a queue holds.
+//! Shows operators which queues have received a queue's dead letters, and from which queues the messages in a
+//! dead-letter queue came.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,14 +58,14 @@ impl QueueInspection {
         targets
     }
 
-    /// Asks all live nodes which logs have sent dead letters to which other logs, and returns the (source, target)
+    /// Asks all live nodes which queues or streams have sent dead letters to which others. Returns (source, target)
     /// pairs.
     pub async fn dead_letter_routes(&self) -> Vec<DeadLetterRoute> {
         self.cluster.call_all(DeadLetterRoutes {}).await.concat()
     }
 
-    /// Returns the (source, target) pairs of logs between which dead letters have been sent, for the targets that this
-    /// node leads. A target's replicated state records the sources of its dead letters.
+    /// Returns a (source, target) pair for each queue or stream that has sent dead letters to a queue that this node
+    /// leads. The receiving queue keeps the list of its sources in its replicated state.
     #[doc(hidden)]
     pub fn dead_letter_routes_here(&self) -> Vec<DeadLetterRoute> {
         let mut routes = Vec::new();

@@ -1,7 +1,8 @@
-//! Shows operators a Redis stream, a JetStream stream or a bucket as Redis or NATS clients see it: with entry ids,
-//! subjects and keys instead of raw records. This file also presents the configuration of a JetStream stream.
+//! Shows operators a Redis stream, a JetStream stream or a NATS key-value bucket as Redis or NATS clients see it: with
+//! entry ids, subjects and keys instead of raw records. This file also presents the configuration of a JetStream
+//! stream.
 //!
-//! Invariants: an entry that those clients have deleted is not shown, and each page is limited in its number of
+//! Invariants: an entry that a client has deleted is not shown, and each page of results is limited in its number of
 //! entries, its size and its search time.
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,15 +26,17 @@ use utoipa::ToSchema;
 
 use crate::queues::{PEEK_MAX, QueueInspection};
 
-/// The maximum number of fields or headers that are shown for one entry.
+/// An operator sees at most this many fields of a Redis stream entry, or headers of a NATS message.
 const FIELDS_MAX: usize = 16;
-/// How long one request searches for entries before it returns a partial page. The next page continues the search.
+/// How long a request to browse a stream searches for matching entries before it returns what it has found so far. The
+/// request for the next page continues the search.
 const SEARCH_DURATION: Duration = Duration::from_secs(1);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const MARKER_TTL: &str = "subject_delete_marker_ttl";
 const NANOS_PER_MS: i64 = 1_000_000;
 
-/// The kinds of log that are shown as Redis or NATS entries, instead of as Kafka records or AMQP messages.
+/// Whether operators see a log's records as Redis stream entries, as JetStream messages, or as the keys and values of a
+/// NATS key-value bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryForm {
     Redis,
@@ -61,11 +64,11 @@ impl EntryForm {
     }
 }
 
-/// Selects one page of the entries of a stream or a bucket.
+/// Specifies which page of entries an operator wants to see when browsing a stream or a NATS key-value bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryQuery<'a> {
-    /// The offset at which the page begins. By default, the page begins at the oldest entry, or at the newest entry if
-    /// `newest_first` is set.
+    /// The log offset of the first entry to return. With `None`, the results begin at the oldest entry, or at the
+    /// newest entry if `newest_first` is set.
     pub from: Option<i64>,
     pub newest_first: bool,
     pub limit: usize,
@@ -172,7 +175,8 @@ impl EntryReport {
 }
 
 impl QueueInspection {
-    /// Returns whether an ACL on the stream's name or on its topic allows the caller to read the stream.
+    /// Returns whether a Kafka-style ACL allows the caller to read a stream. The ACL may name the stream itself, or the
+    /// topic that stores it.
     fn may_read_by_acl(&self, caller: &Caller, stream: &StreamHandle) -> bool {
         let may_read = |guarded: &dyn Guarded| self.cluster.access().has_permissions(caller, Operation::Read, guarded);
         may_read(stream) || self.cluster.image().topic_by_id(stream.queue().topic).is_some_and(|topic| may_read(topic))
@@ -182,8 +186,8 @@ impl QueueInspection {
     /// over some protocol is sufficient: an ACL on the stream or its topic, or a RabbitMQ permission on the queue.
     ///
     /// # Errors
-    /// The caller has none of these permissions. The missing ACL is recorded for operators, even in the authorization
-    /// mode `watch`.
+    /// The caller has none of these permissions. The missing ACL is recorded for operators, even if the cluster only
+    /// observes violations and allows the read (authorization mode `watch`).
     pub fn authorize_stream(
         &self,
         caller: &Caller,
@@ -199,8 +203,8 @@ impl QueueInspection {
         self.cluster.access().authorize(caller, Read, stream)
     }
 
-    /// Like [`Self::authorize_stream`], for entries that a console page shows without the user's explicit request. A
-    /// denial is neither recorded nor logged.
+    /// Checks whether the caller may read a stream's entries, without logging or recording a denial. The web console
+    /// uses this to decide whether to show entries that the user has not explicitly requested.
     pub fn readable_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> Option<Permit<Read, StreamHandle>> {
         let stream = StreamHandle::from_queue(queue.clone());
         if self.may_read_by_acl(caller, &stream)
@@ -211,7 +215,8 @@ impl QueueInspection {
         self.cluster.access().authorize_quietly(caller, Read, stream)
     }
 
-    /// Returns one page of the entries of a stream or a bucket. Fails if the leader does not respond in time.
+    /// Returns one page of the entries of a Redis stream, a JetStream stream or a NATS key-value bucket. Fails if the
+    /// stream's leader does not respond in time.
     pub async fn entries(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -275,9 +280,8 @@ impl QueueInspection {
         }
     }
 
-    /// Returns whether the entry's key has a later revision below the offset `end`. Each key is looked up once in the
-    /// bucket's index and cached in `last_revisions`, so the cost of a page does not depend on the number of keys in
-    /// the bucket.
+    /// Returns whether an entry of a NATS key-value bucket is outdated, because the same key was written again before
+    /// the offset `end`. `last_revisions` caches each key's latest offset, so that the key is looked up only once.
     async fn is_replaced(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -287,8 +291,8 @@ impl QueueInspection {
     ) -> Result<bool, StreamError> {
         let offset = entry.position.offset;
         let key = entry.subject(stream.name()).into_owned();
-        // A client of a protocol other than NATS can write a key such as `*`. The search for a later revision would
-        // interpret that key as a wildcard, so treat the entry as the latest revision.
+        // A client of another protocol can write a key such as `*` to a NATS key-value bucket. A search for a newer
+        // value would interpret that key as a wildcard, so assume that this entry is the key's newest value.
         if subject::has_wildcard(&key) {
             return Ok(false);
         }
@@ -304,8 +308,8 @@ impl QueueInspection {
         Ok(offset < last)
     }
 
-    /// Returns the entries at the given offsets, and omits those that are deleted. This uses a search instead of an
-    /// ordinary read, because the traffic metrics count ordinary reads as consumed messages.
+    /// Returns a stream's entries at the given offsets, except those that are deleted. The entries are fetched with a
+    /// search request, so that the traffic metrics do not count them as consumed.
     pub async fn entries_at(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -339,17 +343,17 @@ async fn in_time<T>(read: impl Future<Output = Result<T, StreamError>>) -> Resul
     }
 }
 
-/// Returns the prefix `$KV.<bucket>.` that precedes the key in a bucket's subjects, or an empty string for any other
-/// log.
+/// Returns `$KV.<bucket>.` for a NATS key-value bucket, which stores the key `k` under the subject `$KV.<bucket>.k`.
+/// Returns an empty string for any other log.
 fn key_prefix(queue: &Queue) -> String {
     let bucket = queue.name.strip_prefix(BUCKET_PREFIX).filter(|_| queue.kind() == LogKind::Bucket);
     bucket.map(|bucket| format!("$KV.{bucket}.")).unwrap_or_default()
 }
 
-/// Returns the effective configuration of a JetStream stream or a bucket, as NATS clients and operators see it.
+/// Returns the effective configuration of a JetStream stream or a NATS key-value bucket, in JetStream's JSON format.
 ///
-/// The stream's `note` stores the configuration that the client sent. A restore or an import may give the stream a
-/// different name, subjects and limits, so the stream's actual values override those in the note.
+/// The result starts from the JSON that the NATS client sent. The stream's actual name, subjects and limits override
+/// the values in that JSON, because a restore or an import may have changed them.
 pub fn stream_config(name: &str, stream: &SubjectStream) -> BTreeMap<String, Json> {
     let note: Json = serde_json::from_str(&stream.note).unwrap_or_default();
     let noted = &note["config"];
@@ -396,7 +400,8 @@ pub fn config_in_words(config: &BTreeMap<String, Json>) -> Vec<(&str, String)> {
     let mut rows = Vec::new();
     for (name, value) in config {
         let text = match (name.as_str(), value, value.as_i64()) {
-            // `num_replicas` and `storage` have no effect: every stream is on disk, and has the replicas of its topic.
+            // Hide the JetStream options `num_replicas` and `storage`, which have no effect here: every stream is
+            // stored on disk, in a topic whose replication factor applies.
             ("name" | "num_replicas" | "storage", ..) | (_, Json::Null | Json::Bool(false), _) => continue,
             ("max_age", _, Some(0)) | (_, _, Some(-1)) => "unlimited".to_owned(),
             ("max_age" | "duplicate_window" | MARKER_TTL, _, Some(nanos)) => {

@@ -2,7 +2,7 @@
 //! included on request.
 //!
 //! One request returns at most `PEEK_MAX` messages and about 1 MiB of stored data. Because a compressed batch can be
-//! much larger in memory, the request also stops when it has used the decompression budget of its `Unpacker`.
+//! much larger in memory, the request also stops when it has decompressed a fixed number of bytes.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -55,8 +55,9 @@ pub struct MessageReport {
 }
 
 impl QueueInspection {
-    /// Returns up to `count` messages, starting at the offset `from`, whatever their delivery state. Because of the
-    /// size limits, the result can be shorter even if more messages exist.
+    /// Returns copies of up to `count` messages of a queue or a stream, starting at the offset `from`, whether they are
+    /// ready, delayed or unacknowledged. The response has a size limit, so it can be shorter even if more messages
+    /// exist.
     pub async fn peek(
         &self,
         queue: &Permit<Read, Arc<Queue>>,
@@ -90,7 +91,8 @@ impl QueueInspection {
         Ok(reports)
     }
 
-    /// Reads the messages of a stream. A stream has no delivery state, so every message is reported as ready.
+    /// Returns copies of a stream's messages for an operator. A stream does not track acknowledgements, so every
+    /// message is reported as ready for delivery.
     async fn peek_stream(
         &self,
         queue: &Permit<Read, Arc<Queue>>,

@@ -7,8 +7,8 @@ use wire::amqp::{Properties, TableBuilder, Value};
 
 const NAME: &str = "x-delay";
 
-/// Returns the delay in milliseconds, which is 0 if the header is absent or negative. Returns `None` for a string that
-/// is not a number, and for a number that is not finite.
+/// Returns the value of the header `x-delay` in milliseconds, or 0 if the header is absent or negative. Returns `None`
+/// for a string that is not a number, and for a number that is not finite.
 pub(super) fn read(properties: &Properties) -> Option<i64> {
     let Some(value) = properties.headers.as_ref().and_then(|headers| headers.get(NAME)) else { return Some(0) };
     let float = |number: f64| if number.is_finite() { Some(number as i64) } else { None };
@@ -24,7 +24,8 @@ pub(super) fn read(properties: &Properties) -> Option<i64> {
     delay.map(|delay| delay.clamp(0, QUEUE_MS_MAX))
 }
 
-/// Returns a copy of the properties with `x-delay` negated, which marks the delay as already applied.
+/// Returns a copy of a message's properties with the header `x-delay` negated, so that the message is not delayed again
+/// if a consumer republishes it.
 pub(super) fn over(properties: &Properties, delay_ms: i64) -> Properties {
     let headers = properties.headers.iter().flat_map(|headers| headers.iter());
     let headers = headers.fold(TableBuilder::default(), |table, (name, value)| match &*name {

@@ -1,7 +1,8 @@
 //! Checks the disk quotas of a message's target queues before the message's body is read.
 //!
-//! A publisher without confirms would not notice that its message was rejected. Its connection therefore stops reading
-//! until this check passes, and the quotas are not checked again when the message is sent.
+//! A publisher without confirms would not notice that its message was rejected. The server therefore stops reading from
+//! the publisher's connection until the queues are below their quotas, and does not check the quotas again when it
+//! sends the message to the queues.
 use model::controller::security::{Operation, Resource};
 use model::exchange::Routed;
 use model::planted::{self, Bug};
@@ -13,7 +14,8 @@ use wire::amqp::{RawProperties, ShortStr};
 use crate::queues::Queues;
 use crate::queues::headers::MessageHeaders;
 
-/// The parts of a message that determine its target queues. They arrive before the body.
+/// A published message's exchange, routing key and properties. AMQP sends them before the body, and they are enough to
+/// find the message's target queues.
 pub struct PublishEnvelope {
     pub exchange: ShortStr,
     pub routing_key: ShortStr,
@@ -21,8 +23,8 @@ pub struct PublishEnvelope {
 }
 
 impl PublishEnvelope {
-    /// Routes the message, and checks the disk quota of each target queue. The check passes if the exchange does not
-    /// exist or the caller may not write to it, because [`Queues::admit`] rejects such a message later.
+    /// Checks the disk quota of each queue to which a message would be routed. The check passes if the exchange does
+    /// not exist or the client may not write to it, because the message is then rejected later, when it is validated.
     ///
     /// # Errors
     /// One of the message's queues has reached its disk quota.

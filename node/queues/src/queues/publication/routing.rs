@@ -1,7 +1,8 @@
-//! Routes a validated message to its queues and reply mailboxes, sends a copy to each, and combines their responses
-//! into one outcome for the publisher.
+//! Routes a published message to its queues and direct reply-to clients, sends a copy to each, and combines their
+//! responses into one outcome for the publisher.
 //!
-//! Invariant: `send` enqueues every copy before it returns its future, so the messages of a publisher keep their order.
+//! Invariant: `send` hands over every copy before it returns its future, so a publisher's messages keep their order
+//! even if the futures are awaited in a different order.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -22,35 +23,38 @@ use super::{InvalidMessage, Publication, delay};
 use crate::queues::replies::{ReplyAddress, ReplyOutcome};
 use crate::queues::{Message, PublishError, PublishOptions, Queues};
 
-/// A validated message whose receivers have been determined, and that has not been sent yet.
+/// A published message together with the queues and direct reply-to clients that will receive it. Nothing has been sent
+/// to them yet.
 #[must_use]
 pub struct Routing {
     publication: Publication,
     copies: Vec<(Arc<Queue>, Message)>,
     mailboxes: BTreeSet<ReplyAddress>,
-    /// The message encoded as a record batch for its direct reply-to receivers (`mailboxes`), or `None` if there are
-    /// none.
+    /// The message, encoded as a record batch, if it is an RPC response that is addressed to a client through
+    /// RabbitMQ's direct reply-to.
     reply: Option<Bytes>,
-    /// Set if routing found no receiver at first, and the controller did not confirm that this node's metadata is up to
-    /// date. A binding may then be missing here, so the message must not be reported as unroutable.
+    /// Set if the message matched no binding at first, and this node could not check with the controller that it knows
+    /// all bindings. If the message still matches none, the publish fails instead of being reported as unroutable.
     is_doubtful: bool,
 }
 
-/// The outcome of a publish that can be confirmed to the publisher.
+/// The result of a publish that did not fail: the message was either accepted by all its queues, or unroutable.
 #[derive(Debug)]
 pub enum PublishOutcome {
     /// Every target queue has committed the message on a majority of its replicas. As in RabbitMQ, a queue that was
     /// deleted in the meantime counts as a success.
     Routed,
-    /// No queue or mailbox received the message. The content is included so that it can be returned to the publisher.
+    /// The message reached no queue and no direct reply-to client. Holds the message, so that it can be returned to the
+    /// publisher with `basic.return`.
     Unroutable(Box<Content>),
 }
 
-/// The reason why a publish cannot be confirmed. Some of the receivers may still have the message.
+/// The reason why a published message cannot be confirmed to its publisher. Some of its target queues may have stored
+/// it anyway, so a retry can create duplicates.
 #[derive(Debug, thiserror::Error)]
 pub enum NotConfirmed {
-    /// At least one queue failed. `queue` and `error` describe the first failure, and `taken` of the `all` target
-    /// queues accepted the message.
+    /// At least one target queue did not confirm the message. `queue` and `error` describe the first failure, `all` is
+    /// the number of target queues, and `taken` is the number that accepted the message.
     #[error("queue '{}' did not confirm the message ({taken} of {all} queues accepted it): {error}", .queue.name)]
     Queue { queue: Arc<Queue>, error: PublishError, taken: usize, all: usize },
     #[error("the requester has too many unread replies")]
@@ -74,16 +78,16 @@ impl NotConfirmed {
 }
 
 impl Publication {
-    /// Finds the queues and mailboxes that receive the message. If there are none, waits for an up-to-date metadata
-    /// image and tries again, because this node may not know of a new binding yet. Fails if the exchange has been
-    /// deleted since [`Queues::admit`].
+    /// Finds the queues and direct reply-to clients that receive a message. If there are none, updates this node's copy
+    /// of the bindings from the controller and tries again. Fails if the exchange has been deleted since the message
+    /// was validated.
     pub async fn route(self) -> Result<Routing, InvalidMessage> {
         self.route_as_of(Instant::now()).await
     }
 
-    /// Like [`Self::route`], for a message that arrived no later than `received`. The message counts as unroutable only
-    /// if this node's metadata contains every binding that was confirmed by that time. Messages that arrive together
-    /// can therefore share one check with the controller.
+    /// Routes a message that arrived no later than `received`. Before reporting it as unroutable, makes sure that this
+    /// node knows every binding that existed at that time. Messages that arrive together can therefore share one check
+    /// with the controller.
     pub async fn route_as_of(self, received: Instant) -> Result<Routing, InvalidMessage> {
         let routing = self.route_at_once()?;
         if routing.unroutable().is_none() || planted::is(Bug::StaleRouteTrusted) {
@@ -100,7 +104,8 @@ impl Publication {
     pub fn route_at_once(self) -> Result<Routing, InvalidMessage> {
         let copies = self.copies()?;
 
-        // A direct reply is published to the default exchange, with the address of a mailbox as its routing key.
+        // With RabbitMQ's direct reply-to, an RPC response is published to the default exchange, and its routing key is
+        // the address of the waiting client.
         let mut mailboxes = BTreeSet::new();
         if self.content.exchange.is_empty() {
             mailboxes.extend(self.keys.iter().filter_map(ReplyAddress::in_routing_key));
@@ -169,13 +174,13 @@ impl Routing {
         self.queues().try_for_each(|queue| self.publication.queues.check_disk_quota(queue.topic))
     }
 
-    /// Returns the message's content if no queue or mailbox will receive it.
+    /// Returns the message if it is unroutable: it matches no queue, and is not addressed to a direct reply-to client.
     pub fn unroutable(&self) -> Option<&Content> {
         (self.copies.is_empty() && self.mailboxes.is_empty()).then_some(&self.publication.content)
     }
 
-    /// Enqueues the message for all its receivers immediately. The returned future only waits for their responses, and
-    /// dropping it does not take back a copy that has been sent.
+    /// Starts to send the message to all its queues and direct reply-to clients. The returned future only waits for
+    /// their responses, so dropping it does not take back a copy that has been sent.
     pub fn send(self) -> impl Future<Output = Result<PublishOutcome, NotConfirmed>> {
         if self.unroutable().is_some() {
             self.publication.queues.metrics.queues.unroutable.inc();
@@ -204,8 +209,9 @@ impl Routing {
             match returnable {
                 Some(_) if is_doubtful => Err(NotConfirmed::Doubtful),
                 Some(content) if !replied.contains(&ReplyOutcome::Taken) => {
-                    // The message was a direct reply whose requesters are all gone. Count it as unroutable here,
-                    // because the start of `send` counts only messages that have no receiver at all.
+                    // The message was an RPC response (direct reply-to) for clients that have all disconnected. Count
+                    // it in the metric of unroutable messages only now, because it appeared to have receivers when it
+                    // was sent.
                     if !replied.is_empty() {
                         queues.metrics.queues.unroutable.inc();
                     }
@@ -217,8 +223,8 @@ impl Routing {
     }
 }
 
-/// Sends one copy of a published message to its target queue. The disk quota is checked here only if the publisher
-/// waits for a confirm, and so learns of a rejection. Other messages were checked earlier, by `PublishEnvelope` or when
+/// Sends one copy of a published message to its target queue. The queue's disk quota is checked here only if the
+/// publisher uses confirms. For other publishers, the quota was checked before the message's body was read, or when
 /// their transaction committed.
 fn send_copy(queues: &Queues, queue: Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
     if (!message.unconfirmed || planted::is(Bug::DiskQuotaDrops))
@@ -250,7 +256,8 @@ impl Guarded for Routing {
     }
 }
 
-/// A queue to which a copy of the message was sent.
+/// A queue to which a published message was sent, and the data needed to log the queue's response if message tracing is
+/// enabled.
 struct Target {
     queue: Arc<Queue>,
     traced: Option<Traced>,

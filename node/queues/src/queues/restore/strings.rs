@@ -1,9 +1,9 @@
-//! Creates the log into which `flotilla restore` loads Redis strings.
+//! Prepares the cluster for `flotilla restore` to load Redis string keys (`SET`, `GET`) from a backup.
 //!
-//! A cluster has one log for all strings, and only an unused log can be loaded. If the log exists, the restore seals it
-//! so that no client can write, checks that it has no keys, and replaces it with a new log. If the check or the
-//! replacement fails, the restore removes the seal. Invariant: the old log is deleted only while it is sealed and
-//! empty.
+//! One internal log stores all string keys, and a backup can be loaded only into a log that has never been written to.
+//! If the log exists, the restore *seals* it (makes it read-only), checks that it has no keys, and replaces it with a
+//! new log. If the check or the replacement fails, the restore makes the log writable again. Invariant: the old log is
+//! deleted only while it is sealed and empty.
 use std::time::Duration;
 
 use model::TopicId;
@@ -16,19 +16,19 @@ use super::NotRestored;
 use crate::queues::StreamRestore;
 use crate::queues::streams::strings::creation;
 
-/// How long a restore waits for the leader of the log of Redis strings to report that log's state, such as its number
-/// of keys.
+/// How long a restore waits to learn whether the cluster already has Redis string keys. Only the leader of the log that
+/// stores those keys can tell.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl StreamRestore {
-    /// Creates an empty log for the Redis strings, which rejects clients' writes until the backup has been loaded.
-    /// Returns the id of the log's topic, or `None` in a dry run.
+    /// Creates the empty log into which a backup of Redis string keys is loaded, and blocks clients' writes until the
+    /// load ends. Returns the id of the log's topic, or `None` in a dry run.
     pub(super) async fn begin_strings(&self, outline: Outline, dry_run: bool) -> Result<Option<TopicId>, NotRestored> {
         let image = self.cluster.image();
         let old = image.streams().strings().and_then(|log| Some((log, image.streams().subject_stream(log)?.limits)));
-        // Fail early if Redis strings exist, unless their log is sealed (rejects writes). An interrupted restore may
-        // have left that seal, and the restore must then reach `replace_if_empty`, which removes it.
+        // A restore cannot merge Redis string keys, so fail early if any exist. Skip this check if their log is
+        // read-only: an interrupted restore may have left it so, and the code below must run to make it writable again.
         if old.is_some_and(|(_, limits)| !limits.is_sealed) && self.state_from(0).await?.keys > 0 {
             return Err(NotRestored::StringsExist);
         }
@@ -47,8 +47,8 @@ impl StreamRestore {
         }
     }
 
-    /// Seals the log of Redis strings so that no client can write, and replaces it with a new log if it has no keys.
-    /// Otherwise, removes the seal and fails.
+    /// Makes the log that stores Redis string keys read-only, and replaces it with a new log if it has no keys.
+    /// Otherwise, makes it writable again and fails.
     async fn replace_if_empty(&self, log: &Queue, limits: StreamLimits) -> Result<(), NotRestored> {
         let version = limits.version + 1;
         let change = |version, is_sealed| {
@@ -57,7 +57,8 @@ impl StreamRestore {
         };
         change(version, true).await?;
 
-        // Clients can add keys until the log's leader has applied the seal, so wait for the seal before counting keys.
+        // Clients can add Redis keys until the log's leader learns that the log is read-only, so wait for that before
+        // counting the keys.
         let replaced = match self.state_from(version).await {
             Ok(state) if state.keys > 0 => Err(NotRestored::StringsExist),
             Ok(_) => self.streams.put_strings(creation(Some((log.topic, version)))).await.map_err(NotRestored::from),
@@ -69,8 +70,8 @@ impl StreamRestore {
         replaced
     }
 
-    /// Polls the leader of the log of Redis strings until it has applied `version` of the log's limits, which include
-    /// whether the log is sealed. Returns the log's state, such as its number of keys.
+    /// Returns the number of Redis string keys and the size of the log that stores them. First waits until that log's
+    /// leader has applied at least `version` of the log's settings, such as the change that makes it read-only.
     async fn state_from(&self, version: u64) -> Result<StringsState, StreamError> {
         let until = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < until {

@@ -1,7 +1,7 @@
-//! Finds and creates the internal log that stores all Redis strings. The log keeps the latest record of each key. When
-//! it is full, it rejects writes instead of evicting keys.
+//! Finds and creates the internal log that stores all Redis string keys (`SET`, `GET`). Like a compacted Kafka topic,
+//! the log keeps the latest record of each key. When it is full, it rejects writes instead of evicting keys.
 //!
-//! The log's handle is not a permit: the code that uses the handle must check the caller's permissions for each key.
+//! The functions in this file check no permissions: their callers must check the client's permissions for each key.
 use model::controller::image::Configs;
 use model::controller::topology::{DEFAULT_VHOST, PutStrings, TopologyChange};
 use model::level::Level;
@@ -18,15 +18,15 @@ use node_delivery::{StreamError, StreamHandle, StringsState};
 
 use crate::queues::{KeyError, StreamLogs, TopologyFailure};
 
-/// How long the log of Redis strings remembers a write in order to detect duplicates. This must exceed the time for
-/// which the client's node retries the write, or a retry could be applied twice.
+/// How long a write to a Redis string key is remembered, so that a retry is recognized as a duplicate. This must exceed
+/// the time for which the client's node retries the write, or a retry could be applied twice.
 const WINDOW_MS: i64 = 120_000;
-/// The segment size of the log of Redis strings. Compaction never frees the removed records of the newest segment, so
-/// small segments keep a log with few keys small on disk.
+/// The segment size of the compacted log that stores Redis string keys. Compaction skips the newest segment, so small
+/// segments limit the disk space that overwritten values occupy.
 const SEGMENT_BYTES: u64 = 4 << 20;
 
-/// Returns the controller command that creates the log of Redis strings. A restore sets `replaces` to the topic id and
-/// the limits' version of the sealed (read-only) log that the new log replaces.
+/// Returns the controller command that creates the internal log for all Redis string keys. When a backup is restored,
+/// `replaces` identifies the empty log to delete in the same step, by its topic id and the version of its settings.
 pub(crate) fn creation(replaces: Option<(TopicId, u64)>) -> PutStrings {
     let limits = StreamLimits {
         version: 1,
@@ -42,23 +42,23 @@ pub(crate) fn creation(replaces: Option<(TopicId, u64)>) -> PutStrings {
 }
 
 impl StreamLogs {
-    /// Looks up the log of Redis strings in this node's metadata image. The image may be stale, so `None` proves that
-    /// no strings exist only after a call to `check_image_now`. If a restore replaces the log, operations on an earlier
-    /// handle fail with [`StreamError::Deleted`].
+    /// Looks up the internal log that stores all Redis string keys. This reads the node's copy of the cluster metadata,
+    /// so `None` may be outdated unless that copy was just refreshed. The handle stops working if a restore from a
+    /// backup replaces the log.
     pub fn strings_log(&self) -> Option<StreamHandle> {
         self.cluster.image.borrow().streams().strings().cloned().map(StreamHandle::from_queue)
     }
 
-    /// Returns the log of Redis strings, and creates it if it does not exist. This checks no permissions, so the caller
-    /// must have checked that the client may write a key.
+    /// Returns the internal log that stores all Redis string keys, and creates it on first use. This checks no
+    /// permissions, so the caller must have checked that the client may write a key.
     pub async fn ensure_strings_log(&self) -> Result<StreamHandle, KeyError> {
         if let Some(log) = self.strings_log() {
             return Ok(log);
         }
         self.cluster.metadata().require(Level::V5).await.map_err(StreamError::Level)?;
 
-        // If two nodes create the log of Redis strings concurrently, the controller rejects the second command. The
-        // second node's metadata contains the log by then, so look up the log before checking the command's result.
+        // Two nodes may try to create the log for Redis string keys at once, and the controller then rejects the second
+        // attempt. So ignore an error if the log exists afterward.
         let made = Box::pin(self.put_strings(creation(None))).await;
         match self.strings_log() {
             Some(log) => Ok(log),
@@ -66,15 +66,15 @@ impl StreamLogs {
         }
     }
 
-    /// Asks the leader of the log of Redis strings for the number of keys and the log's size. Returns `None` if the log
-    /// does not exist.
+    /// Returns the number of Redis string keys in the cluster and the size of the log that stores them, as reported by
+    /// that log's leader. Returns `None` if the log has not been created yet.
     pub async fn strings_state(&self) -> Result<Option<StringsState>, PeerCallError> {
         let Some(log) = self.strings_log().map(|log| log.group()) else { return Ok(None) };
         self.cluster.call_leader(log, Strings { log }).await.map(Some)
     }
 
-    /// Returns the number of keys and the size of the log of Redis strings, in response to the request that
-    /// [`Self::strings_state`] sends. Fails unless this node leads the log.
+    /// Returns the number of Redis string keys and the size of the log that stores them. Fails unless this node leads
+    /// that log.
     #[doc(hidden)]
     pub fn strings_state_here(&self, log: GroupId) -> Result<StringsState, RemoteError> {
         let state = self.log.partition_led_here(log)?.raft().partition(|machine| {

@@ -6,14 +6,15 @@ use node_base::config::units::{QuantityError, Unit};
 
 use super::values::{Scalar, Values};
 
-/// Determines how the text of an argument's value is parsed.
+/// How to parse the value that an operator types for an argument such as `x-message-ttl`.
 #[derive(Clone, Copy)]
 enum Kind {
-    /// A duration or a size, which may have a unit.
+    /// A duration or a size that may have a unit, such as `30s` for a TTL. It is converted to a plain number.
     Quantity(Unit),
-    /// The value remains a string, even if it looks like a number.
+    /// An argument value that stays a string even if it looks like a number, such as the routing key `42`.
     Text,
-    /// The value becomes an integer or a boolean if it parses as one, and otherwise remains a string.
+    /// An argument value whose type is inferred from its text: `5` becomes an integer, `true` a boolean, and `abc` a
+    /// string.
     Literal,
 }
 
@@ -46,7 +47,8 @@ const EXCHANGE: &[(&str, Kind)] = &[
     ("hash-property", Kind::Text),
 ];
 
-/// The reason why an argument that an operator has entered is rejected.
+/// The reason why a queue, exchange or policy argument that an operator has typed is rejected: a misspelled name, or an
+/// invalid duration or size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ArgumentError {
     #[error("{name} would have no effect; did you mean {meant}?")]
@@ -55,7 +57,8 @@ pub enum ArgumentError {
     Quantity(#[from] QuantityError),
 }
 
-/// The kind of object whose arguments are parsed, which determines the known argument names.
+/// Whether the arguments that an operator has typed are for a queue, an exchange, a policy or a binding. Each accepts
+/// different names, such as `x-message-ttl` for a queue and `message-ttl` for a policy.
 #[derive(Clone, Copy)]
 pub enum ArgumentsOf {
     Queue,
@@ -85,7 +88,8 @@ impl ArgumentsOf {
         }
     }
 
-    /// Returns whether `name` is a known argument. Fails if `name` looks like a misspelling of a known argument.
+    /// Returns whether the server implements the argument `name`. Fails if `name` looks like a misspelling of a
+    /// supported argument, such as `x-mesage-ttl`.
     pub fn has_effect(self, name: &str) -> Result<bool, ArgumentError> {
         let known = self.known();
         if known.iter().any(|(known, _)| *known == name) {
@@ -97,8 +101,9 @@ impl ArgumentsOf {
         }
     }
 
-    /// Parses pairs of name and text into the arguments of a declaration. `note` receives messages for the operator:
-    /// how a number with a unit was interpreted, and which arguments have no effect.
+    /// Converts the arguments that an operator has typed, such as `("x-message-ttl", "30s")`, to typed values. The
+    /// callback `note` receives messages for the operator: how a number with a unit was interpreted, and which
+    /// arguments have no effect.
     pub fn read(self, typed: Vec<(String, String)>, mut note: impl FnMut(String)) -> Result<Values, ArgumentError> {
         let known = self.known();
         let mut values = Values::new();

@@ -1,9 +1,10 @@
-//! Validates many declarations before any of them is committed, for imports, manifests and restores.
+//! Validates many declarations of queues, exchanges and the like before any of them is committed, for example when an
+//! operator imports definitions or restores a backup.
 //!
-//! A [`Draft`] is a private copy of the metadata image. Each declaration is applied to the copy with the controller's
+//! A [`Draft`] is a private copy of the cluster metadata. Each declaration is applied to the copy with the controller's
 //! own code, which reveals errors and shows whether the declaration changes anything. The caller then commits only the
 //! commands that change something, or none in a dry run. The controller can still reject a command, because other
-//! clients may change the topology in the meantime. The commands are not committed atomically.
+//! clients may change the metadata in the meantime. The commands are not committed atomically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,15 +25,16 @@ use super::{
 };
 use crate::queues::QueueTopology;
 
-/// The maximum number of attempts to commit one declaration while the controller is unavailable. Each attempt has the
-/// full timeout of a controller command.
+/// How many times an import of definitions tries to create one queue, exchange or similar object while the controller
+/// is unavailable. Each attempt has the full request timeout.
 const ATTEMPTS: usize = 6;
 /// How long to wait for a new partition to elect its first leader.
 const LED_WITHIN: Duration = Duration::from_secs(30);
 /// The interval at which a new partition is checked for a leader.
 const LEADER_CHECK: Duration = Duration::from_millis(10);
 
-/// A virtual host, policy, queue, stream, exchange or binding that [`Draft::declare`] creates if it is missing.
+/// A virtual host, policy, queue, stream, exchange or binding that should exist, for example because an imported
+/// definitions file lists it.
 #[derive(Debug)]
 pub enum Declaration {
     Vhost {
@@ -63,12 +65,13 @@ impl Draft {
         &self.image
     }
 
-    /// Applies an arbitrary controller command to the draft, and returns the outcome that the controller would produce.
+    /// Simulates a controller command on this private copy of the cluster metadata, and returns the outcome that the
+    /// controller would produce.
     pub fn try_command(&mut self, command: Command) -> Outcome {
         command.on(self.terms.clone()).try_on(&mut self.image)
     }
 
-    /// Applies a quota change to the draft.
+    /// Simulates a quota change on this private copy of the cluster metadata. The real cluster does not change.
     ///
     /// # Errors
     /// The controller would reject the change.
@@ -76,7 +79,8 @@ impl Draft {
         self.image.set_quota(change)
     }
 
-    /// Applies a declaration to the draft. Returns the command to commit, or `None` if the declaration changes nothing.
+    /// Simulates the declaration of a queue, an exchange or a similar object on this private copy of the cluster
+    /// metadata. Returns the controller command that would really declare it, or `None` if nothing would change.
     ///
     /// # Errors
     /// The controller would reject the command.
@@ -101,14 +105,14 @@ impl Draft {
             Declaration::Binding(one) => (TopologyChange::Bind(one.clone().into()), one.vhost),
         };
 
-        // Use the newest variant of the command that the cluster's `storage.version` allows, because nodes that run an
-        // older release cannot read newer variants.
+        // Use the newest format of the controller command that all nodes can read. During a rolling upgrade, the
+        // cluster setting `storage.version` rules out the formats that the older release does not know.
         let change = if self.has_level3 { change.at_level3() } else { change };
         let change = if self.image.require(Level::V4).is_ok() { change.at_level4() } else { change };
         let change = if self.image.require(Level::V6).is_ok() { change.at_level6() } else { change };
 
-        // The controller does not validate the queue argument `x-ordered-by`, so the node that proposes a declaration
-        // must do so.
+        // The controller does not validate the queue argument `x-ordered-by` (per-key message ordering), so this node
+        // must do so before it proposes the declaration.
         self.image.check_order(&vhost, &change)?;
         if let Some(new) = change.new_queue()
             && let Some(known) = self.image.topology.vhost(&vhost).and_then(|vhost| vhost.queue(&new.name))
@@ -128,9 +132,9 @@ impl Draft {
         command.change.new_queue().and_then(queue).is_some_and(|queue| queue.is_stream_in_name_only())
     }
 
-    /// Returns the queues without a declared type that get a delivery limit from a policy in this draft, and have no
-    /// limit in the earlier metadata `before`. RabbitMQ treats such queues as classic queues and ignores the limit, so
-    /// an operator may not expect the limit to apply.
+    /// Returns the queues without `x-queue-type` to which the simulated policy changes would add a `delivery-limit`,
+    /// compared with the metadata `before`. RabbitMQ treats such queues as classic queues and ignores the limit, so an
+    /// operator may not expect it to apply.
     pub fn newly_limited(&self, before: &Image) -> Vec<Arc<Queue>> {
         let policies_now = Policies::default();
         let policies_before = Policies::default();
@@ -160,8 +164,8 @@ impl QueueDeclaration {
 }
 
 impl QueueTopology {
-    /// Returns the change that declaring this queue would commit, so that the console can validate the declaration and
-    /// check its permissions in advance.
+    /// Returns the controller command that would declare this queue, without sending it, so that the web console can
+    /// check the arguments and the user's permissions in advance.
     ///
     /// # Errors
     /// An argument of the queue is invalid.
@@ -179,15 +183,16 @@ impl QueueTopology {
     /// The controller is unreachable.
     pub async fn draft(&self) -> Result<Draft, TopologyFailure> {
         let has_level3 = self.cluster.metadata().has_level3().await;
-        // Refresh this node's metadata first. Stale metadata could still contain a deleted queue or exchange, and the
-        // draft would then skip its declaration as unnecessary.
+        // Refresh this node's metadata before copying it. A stale copy could still contain a deleted queue or exchange,
+        // and an import would then wrongly skip creating it.
         self.refresh().await?;
         let image = Image::clone(&self.cluster.image());
         Ok(Draft { terms: self.cluster.metadata().terms(&image), image, has_level3 })
     }
 
-    /// Checks that the caller may commit a command of a [`Draft`], without committing it. A command in a virtual host
-    /// that does not exist yet always passes, because the creator of a virtual host gets all permissions in it.
+    /// Checks that the caller has the permissions for a planned change, such as a queue to import, without making the
+    /// change. A change in a virtual host that does not exist yet always passes, because the creator of a virtual host
+    /// gets all permissions in it.
     ///
     /// # Errors
     /// The caller lacks a permission.
@@ -199,9 +204,9 @@ impl QueueTopology {
         Ok(())
     }
 
-    /// Commits a command of a [`Draft`], and waits a limited time until a new queue has a leader. This does not wait
-    /// for the other nodes to learn of the change: call `await_on_all_nodes` on `Cluster::metadata` after the last
-    /// command, so that clients can use the result through any node.
+    /// Commits one change of an import or a similar batch, and waits a limited time until a new queue has a leader.
+    /// Other nodes may not know of the change yet: call `await_on_all_nodes` on `Cluster::metadata` after the batch's
+    /// last change, so that clients can use the result through any node.
     ///
     /// # Errors
     /// The command is rejected, or the controller is unreachable for about a minute.
@@ -225,7 +230,7 @@ impl QueueTopology {
     }
 }
 
-/// Waits until a new partition has elected a leader. Returns without an error if `LED_WITHIN` passes first.
+/// Waits until a new partition has elected a leader. Gives up after a timeout, without reporting an error.
 pub async fn await_first_leader(base: &Base, group: GroupId) {
     let deadline = Instant::now() + LED_WITHIN;
     while base.leader(group).node.is_none() && Instant::now() < deadline {

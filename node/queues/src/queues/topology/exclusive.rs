@@ -1,9 +1,10 @@
 //! Deletes the exclusive queues whose connections no longer exist.
 //!
 //! A node normally deletes an exclusive queue when the owning connection closes, but cannot do so if it crashes or
-//! loses contact with the cluster. Every node therefore runs a loop with two tasks. A restarted node deletes the
-//! exclusive queues of its previous process. The controller's leader deletes those of dead nodes, and of nodes that
-//! have disconnected their clients. A failed deletion is retried in the next iteration.
+//! loses contact with the cluster. Every node therefore checks periodically for queues that were left behind. A
+//! restarted node deletes the exclusive queues that its clients declared before the restart. The controller's leader
+//! deletes those of crashed nodes, and of unhealthy nodes that have closed their client connections. A failed deletion
+//! is retried at the next check.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,13 +32,13 @@ impl QueueTopology {
             sleep(OWNER_CHECK).await;
             let image = self.cluster.image();
 
-            // Only a controller leader that is in contact with its quorum may judge other nodes. A leader that has lost
-            // its quorum, or whose process was just paused, has missed heartbeats and would mistake healthy nodes for
-            // dead ones.
+            // Only a controller leader that is in contact with its quorum may delete the exclusive queues of other
+            // nodes. A leader that has lost its quorum, or whose process was just paused, has missed heartbeats and
+            // would mistake healthy nodes for dead ones.
             let has_quorum = self.cluster.router.controller().is_some_and(|controller| controller.status_now().leads());
             let leads = has_quorum && self.cluster.router.tick().is_none();
-            // Exclusive queues from before this node's restart need only one check per metadata version. The
-            // controller's leader checks in every iteration, because another node can fail without a change to the
+            // Skip the search for abandoned exclusive queues if the cluster metadata has not changed since the last
+            // search. The controller's leader never skips it, because another node can crash without a change to the
             // metadata.
             if checked_version == Some(image.version) && !leads {
                 continue;
@@ -84,8 +85,9 @@ impl QueueTopology {
         orphaned
     }
 
-    /// Returns the exclusive queues whose nodes are dead, or are out of service and have closed all AMQP connections.
-    /// The in-process connections of the embedded library stay open, but they declare no exclusive queues.
+    /// Returns the exclusive queues whose clients are gone, because their node has stopped sending heartbeats or
+    /// reports that it has closed all AMQP connections. An application that embeds the server stays connected, but it
+    /// declares no exclusive queues.
     ///
     /// The metadata snapshot `earlier` must be older than the nodes' latest heartbeats, so that it cannot contain a
     /// queue that a client declared after its node recovered.
@@ -105,13 +107,13 @@ impl QueueTopology {
         found
     }
 
-    /// Deletes the exclusive queues of disconnected clients, each by its topic id, and stops after a failure. One
-    /// command for all of a node's exclusive queues (`DropOwned`) would be unsafe: it could commit after that node has
-    /// recovered, and delete the node's new queues.
+    /// Deletes the given exclusive queues of disconnected clients, with one controller command each, and stops after a
+    /// failure. A single command to delete all exclusive queues of a node would be unsafe: it could commit after that
+    /// node has recovered, and delete the queues of its new clients.
     async fn delete_all(&self, orphans: &[Arc<Queue>]) {
         for chunk in orphans.chunks(DELETIONS_MAX) {
-            // Skip a queue whose owner has changed: a client may have declared a new queue on the same topic since the
-            // queues to delete were selected.
+            // Skip an exclusive queue that is already gone or now belongs to another connection. A client may have
+            // declared it again since it was found to be abandoned.
             let image = self.cluster.image();
             let mut deletions = Vec::new();
             for queue in chunk {

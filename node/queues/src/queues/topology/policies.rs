@@ -72,7 +72,8 @@ pub(super) fn definition(policy: &Policy) -> Values {
 }
 
 impl PolicyDeclaration {
-    /// Validates the pattern and the definition, and converts the declaration to the form that the controller stores.
+    /// Validates a policy's name pattern and its settings, such as `message-ttl`, and converts the policy to the form
+    /// that the controller stores.
     pub fn policy(&self) -> Result<Policy, TopologyError> {
         let Self { pattern, apply_to, priority, definition, .. } = self;
         let no_pattern =
@@ -129,10 +130,9 @@ impl QueueTopology {
         reports
     }
 
-    /// Returns whether setting the policy again would make it start or stop applying to the queue. A policy that was
-    /// set while `storage.version` was below 3 treats a queue without a type as a quorum queue, whereas a newer policy
-    /// treats it as a classic queue. The difference matters only if the pattern matches and no other policy takes
-    /// precedence.
+    /// Returns whether saving the policy again, unchanged, would make it start or stop applying to the queue. This can
+    /// happen for a queue without `x-queue-type`: a policy saved in an old storage format (`storage.version` below 3)
+    /// treats it as a quorum queue, whereas a newly saved policy treats it as a classic queue.
     fn changes_if_set_again(&self, image: &Image, policy: &Arc<Policy>, queue: &Queue) -> bool {
         let applies = |other: &Policy| std::ptr::eq(other, &**policy) || other.takes(&queue.spec);
         let first = || self.cluster.policies.find(&image.topology, &queue.vhost, &queue.name, applies);
@@ -145,8 +145,8 @@ impl QueueTopology {
         let policy = wanted.policy()?;
         let PolicyDeclaration { vhost, name, .. } = wanted;
 
-        // As in RabbitMQ, a policy's delivery limit does not apply to classic queues. The variant of the command that
-        // exempts them requires a `storage.version` of at least 4.
+        // As in RabbitMQ, a policy's `delivery-limit` should not apply to classic queues. Nodes of older releases do
+        // not know this exemption, so request it only once the cluster is upgraded to `storage.version` 4.
         let spares_classic =
             policy.definition.delivery_limit.is_some() && self.cluster.metadata().require(Level::V4).await.is_ok();
         let change = TopologyChange::SetPolicy { name, policy };

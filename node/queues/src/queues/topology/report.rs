@@ -1,9 +1,10 @@
-//! Presents the topology to operators, in the types that the HTTP API, the console and the command line share.
+//! Presents virtual hosts, queues, exchanges and bindings to operators, in the types that the HTTP API, the web console
+//! and the command line share.
 //!
-//! The metadata image holds only definitions, whereas an operator also wants to see message counts. [`QueueReports`]
-//! reads the definitions from this node's image, and asks the leaders of the queues for their statistics. If a leader
-//! does not respond, the queue is still reported, without statistics. The `...Declaration` types are the corresponding
-//! inputs: `QueueReports` parses them and passes them to `QueueTopology`.
+//! The cluster metadata holds only definitions, whereas an operator also wants to see message counts. [`QueueReports`]
+//! reads the definitions from this node's copy of the metadata, and asks the leaders of the queues for their
+//! statistics. If a leader does not respond, the queue is still reported, without statistics. The `...Declaration`
+//! types are the API's requests to create a queue or an exchange.
 //!
 //! The doc comments on the types that derive `ToSchema` are published in the OpenAPI document.
 use std::collections::BTreeMap;
@@ -266,7 +267,8 @@ impl VhostReport {
     }
 }
 
-/// Lists and declares the topology in the form that the HTTP API uses.
+/// Lists virtual hosts, queues, exchanges and bindings for the HTTP API, and declares queues and exchanges from its
+/// requests.
 #[derive(Clone)]
 pub struct QueueReports {
     cluster: Cluster,
@@ -299,7 +301,8 @@ impl QueueReports {
         queues.map(row).collect()
     }
 
-    /// Lists the declarations that would recreate all queues, except the exclusive ones.
+    /// Lists the name, flags and arguments of every queue, in a form from which the queue can be declared again.
+    /// Exclusive queues are omitted.
     pub fn queue_declarations(&self) -> Vec<QueueDeclaration> {
         let image = self.cluster.image();
         let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
@@ -313,7 +316,8 @@ impl QueueReports {
         queues.filter(|queue| queue.spec.exclusive.is_none()).map(declared).collect()
     }
 
-    /// Reports one queue, including the details that the list of all queues omits.
+    /// Returns one queue's definition and statistics. Unlike the list of all queues, this includes details that need
+    /// extra requests, such as the disk space that consumed messages occupy.
     pub async fn queue(&self, queue: &Queue) -> QueueReport {
         let delivery = &self.delivery;
         let reports = delivery.reports();
@@ -365,7 +369,7 @@ impl QueueReports {
         vhosts.flat_map(|(name, vhost)| vhost.bindings().map(move |one| BindingReport::of(name, one))).collect()
     }
 
-    /// Lists the bindings whose destination is this queue, in the same order as [`Self::bindings`].
+    /// Lists the bindings whose destination is the given queue, grouped by source exchange.
     pub fn bindings_of(&self, vhost: &str, queue: String) -> Vec<BindingReport> {
         let image = self.cluster.image();
         let Some(topology) = image.topology.vhost(vhost) else { return Vec::new() };
@@ -373,7 +377,7 @@ impl QueueReports {
         bindings.map(|binding| BindingReport::of(vhost, Binding::clone(binding))).collect()
     }
 
-    /// Declares a queue, and returns its report.
+    /// Declares a queue, and returns its definition and statistics as the HTTP API shows them.
     pub async fn declare_wanted_queue(
         &self,
         caller: &Caller,
@@ -383,7 +387,7 @@ impl QueueReports {
         Ok(self.queue(&queue).await)
     }
 
-    /// Declares a queue without building its report, which would need requests to the queue's leader.
+    /// Declares a queue from an operator's request, without asking the queue's leader for statistics.
     pub async fn declare_queue_of(
         &self,
         caller: &Caller,
@@ -392,7 +396,7 @@ impl QueueReports {
         self.topology.declare_queue(caller, &wanted.vhost, &wanted.name, wanted.spec()?).await
     }
 
-    /// Declares an exchange, and returns its report.
+    /// Declares an exchange, and returns its definition as the HTTP API shows it.
     pub async fn declare_wanted_exchange(
         &self,
         caller: &Caller,

@@ -1,5 +1,5 @@
-//! Describes a Redis stream, a JetStream stream or a bucket, so that an import or a restore can create it exactly as a
-//! Redis or NATS client would have.
+//! Describes a Redis stream, a JetStream stream or a NATS key-value bucket, so that an import or a restore can create
+//! it exactly as a Redis or NATS client would have.
 //!
 //! Invariant: a declaration never changes an existing stream, because a new limit could delete the stream's messages.
 
@@ -15,17 +15,18 @@ use model::subject;
 use node_cluster::random_topic_id;
 use serde::{Deserialize, Serialize};
 
-/// The definition of a Redis stream, a JetStream stream or a bucket, as exports and backups contain it.
+/// The definition of a Redis stream, a JetStream stream or a NATS key-value bucket, as exports and backups contain it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamDeclaration {
     pub vhost: String,
     pub name: String,
-    /// The subjects and limits of a JetStream stream or a NATS key-value bucket, or `None` for a Redis log. A
-    /// declaration ignores `limits.version`, which counts the changes to the limits.
+    /// The subjects and limits of a JetStream stream or a NATS key-value bucket, or `None` for Redis data. The change
+    /// counter `limits.version` is ignored when a stream is created from this definition.
     pub rules: Option<SubjectStream>,
 }
 
-/// The reason why a stream cannot be declared.
+/// The reason why a Redis or NATS stream from an import or a backup cannot be created: its definition is invalid, or
+/// conflicts with an existing stream.
 #[derive(Debug, thiserror::Error)]
 enum DeclarationError {
     #[error("a Redis stream must be in the vhost '/'")]
@@ -40,7 +41,7 @@ enum DeclarationError {
     InvalidMarkerTtl,
     #[error("the note must be at most {ARGUMENT_BYTES_MAX} bytes long")]
     NoteTooLong,
-    /// The subjects are invalid; `reason` comes from [`SubjectStream::check_patterns`].
+    /// The stream's list of NATS subjects is invalid, for example because a subject is malformed.
     #[error("{reason}")]
     InvalidSubjects { reason: String },
     #[error("'{name}' is a {existing}, not a {declared}")]
@@ -50,7 +51,8 @@ enum DeclarationError {
 }
 
 impl StreamDeclaration {
-    /// Returns the declaration of an existing log, or `None` if the log belongs to neither Redis nor NATS.
+    /// Returns the definition from which an existing Redis or NATS stream can be recreated. Returns `None` for a Kafka
+    /// topic, and for a RabbitMQ queue or stream.
     pub fn of(image: &Image, queue: &Queue) -> Option<Self> {
         let rules = match queue.kind() {
             LogKind::Topic | LogKind::Queue | LogKind::RabbitStream => return None,
@@ -68,14 +70,15 @@ impl StreamDeclaration {
         }
     }
 
-    /// Returns whether this declares the internal log that stores all Redis strings. That log has the name of its topic
-    /// and no virtual host. Only a restore accepts such a declaration.
+    /// Returns whether this definition describes the internal log that stores all Redis string keys, which is
+    /// recognized by its reserved name and its empty virtual host. Only a restore from a backup accepts such a
+    /// definition.
     pub fn is_strings(&self) -> bool {
         self.vhost.is_empty() && self.name == STRINGS_TOPIC
     }
 
-    /// Returns the topology change that creates the stream, or `None` if the cluster metadata `image` already contains
-    /// an equivalent stream.
+    /// Returns the controller command that creates this stream, or `None` if the cluster metadata `image` already
+    /// contains an equivalent stream.
     pub(super) fn change(&self, image: &Image) -> Result<Option<TopologyChange>, TopologyError> {
         let precondition = |error: DeclarationError| TopologyError::Precondition(error.to_string());
         self.check().map_err(precondition)?;
@@ -93,7 +96,8 @@ impl StreamDeclaration {
         }))
     }
 
-    /// Rejects a stream that no Redis or NATS client could have created.
+    /// Checks that an imported stream definition follows the same rules as one from a Redis or NATS client, such as a
+    /// valid name and positive limits.
     fn check(&self) -> Result<(), DeclarationError> {
         let Some(rules) = &self.rules else {
             let is_reachable = self.vhost == DEFAULT_VHOST;
@@ -120,8 +124,8 @@ impl StreamDeclaration {
         rules.check_patterns().map_err(|reason| DeclarationError::InvalidSubjects { reason })
     }
 
-    /// Checks that the existing stream `known` has the declared kind, subjects and limits. The `note`, in which the
-    /// NATS protocol stores the client's configuration, is not compared, because it contains the stream's creation
+    /// Checks that the existing stream `known` has the same kind, subjects and limits as this imported definition. The
+    /// stored copy of the NATS client's JSON configuration is not compared, because it contains the stream's creation
     /// time.
     fn check_same(&self, image: &Image, known: &Queue) -> Result<(), DeclarationError> {
         if known.kind() != self.kind() {
@@ -133,8 +137,8 @@ impl StreamDeclaration {
         }
         let Some((has, wants)) = image.streams().subject_stream(known).zip(self.rules.as_ref()) else { return Ok(()) };
 
-        // A NATS client may have implicitly enabled per-message TTLs on the existing stream since this declaration was
-        // exported. The stream still counts as equal to the declaration.
+        // Accept an existing stream that allows per-message TTLs although the imported definition does not. A NATS
+        // client may have enabled them implicitly since the definition was exported.
         let allows_ttl = has.limits.allows_ttl || wants.limits.allows_ttl;
         let limits = StreamLimits { version: has.limits.version, allows_ttl, ..wants.limits };
         if has.subjects != wants.subjects || has.limits != limits {

@@ -11,7 +11,7 @@ use wire::amqp::{Array, Table, Value};
 
 use crate::queues::headers::argument;
 
-/// A map from argument names to their JSON values.
+/// The arguments of a queue, an exchange, a binding or a policy in JSON form, such as `{"x-message-ttl": 60000}`.
 pub type Values = BTreeMap<String, Scalar>;
 
 /// The value of an argument. Other AMQP types are shown as strings.
@@ -88,12 +88,12 @@ fn nested(value: &ArgValue) -> Option<Value> {
     }
 }
 
-/// Converts JSON arguments to the form that the controller stores.
+/// Converts arguments such as `x-message-ttl` from the HTTP API's JSON to the AMQP values that the controller stores.
 pub(super) fn read(values: Values) -> Args {
     values.into_iter().map(|(name, value)| (name, value.into())).collect()
 }
 
-/// Converts stored arguments to JSON.
+/// Converts arguments such as `x-message-ttl` from the AMQP values that the controller stores to the HTTP API's JSON.
 pub(super) fn shown<'a>(arguments: impl IntoIterator<Item = (impl Into<String>, &'a ArgValue)>) -> Values {
     arguments.into_iter().map(|(name, value)| (name.into(), value.into())).collect()
 }
