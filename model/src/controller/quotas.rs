@@ -20,7 +20,7 @@ pub use change::QuotaChange;
 pub use disk::DiskTenants;
 pub(super) use section::{drop_limits_of, set_quotas};
 
-/// The stored form of the value 1, since values are stored in thousandths.
+/// Quota values are stored as integer thousandths, so a quota of 1 is stored as 1,000.
 pub const QUOTA_UNIT: u64 = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,8 +31,8 @@ pub enum QuotaName {
     Default,
 }
 
-/// The subject of a quota: a user, a client id, a user with a client id, an IP address, a virtual host or a topic
-/// prefix.
+/// Who or what a quota limits: a user, a client id, a user with a client id, an IP address, a virtual host, or all
+/// topics with a name prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -62,7 +62,7 @@ impl QuotaEntity {
     }
 }
 
-/// Formats the entity for messages, such as `user 'ann', the default client id`.
+/// Names who a quota applies to in error and audit messages, such as `user 'ann', the default client id`.
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let vhost = self.vhost.clone().map(QuotaName::Named);
@@ -135,16 +135,18 @@ impl QuotaKey {
     }
 }
 
-/// The quota values of one entity, such as a user, in thousandths.
+/// The quotas that are set for one user, client id or other entity, such as `producer_byte_rate`. Each value is
+/// multiplied by 1,000, so that fractions can be stored as integers.
 pub type QuotaValues = BTreeMap<QuotaKey, u64>;
 
-/// Converts a stored value to the number that clients see. The largest value stands for Java's `Long.MAX_VALUE`, which
-/// is commonly used for "no limit".
+/// Converts a quota from its stored form, in thousandths, to the number that clients see. `u64::MAX` stands for Java's
+/// `Long.MAX_VALUE`, which is commonly used for "no limit".
 pub fn quota_value(thousandths: u64) -> f64 {
     if thousandths == u64::MAX { i64::MAX as f64 } else { thousandths as f64 / QUOTA_UNIT as f64 }
 }
 
-/// The table of quotas. It is serialized as a list, because the keys of a JSON object must be strings.
+/// All quotas of the cluster, by the user, client id or other entity that they limit. The map is serialized as a list,
+/// because the keys of a JSON object must be strings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas(BTreeMap<QuotaEntity, QuotaValues>);
 
@@ -169,13 +171,15 @@ impl Quotas {
         self.0.iter()
     }
 
-    /// The value, in thousandths, that is set for exactly this entity. Default entries are not consulted.
+    /// The quota, multiplied by 1,000, that is set for exactly this user, client id or other entity. Does not fall back
+    /// to Kafka's default quotas.
     pub fn get(&self, entity: &QuotaEntity, key: QuotaKey) -> Option<u64> {
         self.0.get(entity)?.get(&key).copied()
     }
 
-    /// The entry that applies to a client, and its value in thousandths. The precedence is Kafka's: the named user, the
-    /// default user, then no user; and for each of these the named client id, the default id, then no id.
+    /// Finds the quota that applies to a Kafka client, and returns who it is set for and its value times 1,000. The
+    /// precedence is Kafka's: the named user, the default user, then no user; and for each of these the named client
+    /// id, the default id, then no id.
     pub fn of_client(&self, user: &str, client_id: &str, key: QuotaKey) -> Option<(QuotaEntity, u64)> {
         let with_user = |user: Option<QuotaName>| {
             choices(client_id).map(|client_id| QuotaEntity { user: user.clone(), client_id, ..QuotaEntity::default() })
@@ -183,7 +187,8 @@ impl Quotas {
         self.first(choices(user).into_iter().flat_map(with_user), key)
     }
 
-    /// The entry that limits the connection rate of an IP address, and its value in thousandths.
+    /// Finds the `connection_creation_rate` of an IP address, or else the default for all addresses. Returns which of
+    /// the two applies, and the rate times 1,000.
     pub fn of_address(&self, ip: &str) -> Option<(QuotaEntity, u64)> {
         let entities = choices(ip).map(|ip| QuotaEntity { ip, ..QuotaEntity::default() });
         self.first(entities.into_iter(), QuotaKey::ConnectionCreationRate)
@@ -198,7 +203,7 @@ impl Quotas {
         self.get(&QuotaEntity::of_vhost(vhost), key).map(|thousandths| thousandths / QUOTA_UNIT)
     }
 
-    /// The entities that have a disk quota, each with its limit in bytes.
+    /// The virtual hosts and topic prefixes that have a disk quota, each with its limit in bytes.
     pub fn disk_limits(&self) -> impl Iterator<Item = (&QuotaEntity, u64)> {
         self.0.iter().filter_map(|(entity, values)| Some((entity, values.get(&QuotaKey::MaxDiskBytes)? / QUOTA_UNIT)))
     }

@@ -3,7 +3,7 @@
 //!
 //! All protocols share one set of users. Two lists hold their permissions: Kafka's ACLs, and *grants*, which are
 //! RabbitMQ's permissions per virtual host. The controller stores this state, and each node checks requests against its
-//! own image. The proposer computes all hashes and keys, so the Raft log never contains a password.
+//! own copy. Passwords are hashed before they are sent to the controller, so the Raft log never contains one.
 //!
 //! Invariants: with the default state, the cluster serves every client. `Security::changes` increases with each change.
 
@@ -32,10 +32,10 @@ pub use rules::Rules;
 pub(super) use section::{drop_grants_in, secure};
 pub use user::{Algorithm, Nkey, Password, Role, SaltedHash, ScramKeys, TokenBinding, User, check_user_name};
 
-/// The security state of the cluster, which is one section of the image.
+/// The users, permissions, certificate authorities and security settings in the replicated cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Security {
-    /// The number of security changes so far.
+    /// Counts every change to users, permissions and security settings. New user ids are taken from this counter.
     pub changes: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub switches: Switches,
@@ -43,10 +43,10 @@ pub struct Security {
     pub users: BTreeMap<String, Arc<User>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub rules: Rules,
-    /// The CA that signs the nodes' certificates.
+    /// The certificate authority (CA) that signs the nodes' TLS certificates.
     #[serde(default, skip_serializing_if = "is_default")]
     pub authority: Option<Authority>,
-    /// During a rotation, the CA that replaces `authority` once the clients trust it.
+    /// While the certificate authority (CA) is being replaced, the new CA. It takes over once the clients trust it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub next_authority: Option<Authority>,
 }
@@ -61,7 +61,7 @@ impl Security {
     }
 }
 
-/// What the cluster requires of its clients.
+/// Whether clients must use TLS, must authenticate, and must have permissions. By default, nothing is required.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switches {
     #[serde(default, skip_serializing_if = "is_default")]
@@ -70,22 +70,24 @@ pub struct Switches {
     pub login_required: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub authorization: Authorization,
-    /// Whether the authorization mode `Closed` also enforces the *strict* permissions: the additional checks, such as
-    /// those for streams, that release 0.2.0 does not make (ADR 021). Requires storage level 5 (`storage.version`).
+    /// Whether to enforce the permission checks that release 0.2.0 does not make, such as the ACL that an AMQP client
+    /// needs for a Redis stream. They are off until the operator runs `flotilla acl mode closed`, so that an upgrade
+    /// locks out no client (ADR 021). Requires storage level 5 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_strict: bool,
 }
 
-/// The authorization mode, which decides what happens to a request that no ACL or grant allows.
+/// The authorization mode, which decides whether a request is served when its user lacks the permission.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Authorization {
-    /// A request that no ACL or grant allows is served anyway.
+    /// Permissions are not enforced: a request is served even if its user lacks the permission.
     #[default]
     Open,
-    /// A request that no ACL or grant allows is served, and the missing permission is recorded for the operator.
+    /// A request is served even if its user lacks the permission, but the missing permission is recorded, so that the
+    /// operator can add it before enforcing permissions.
     Watch,
-    /// A request that no ACL or grant allows is rejected.
+    /// Permissions are enforced: a request is rejected if its user lacks the permission.
     Closed,
 }
 
@@ -100,13 +102,14 @@ impl Authorization {
 }
 
 impl Switches {
-    /// Whether clients must authenticate. The mode `Closed` implies this without setting `login_required`, so that one
-    /// command can undo the change of mode completely.
+    /// Whether clients must authenticate, because the operator requires it or because permissions are enforced.
+    /// Enforcing them does not set `login_required`, so turning enforcement off restores the previous behavior.
     pub fn requires_login(self) -> bool {
         self.login_required || self.authorization == Authorization::Closed
     }
 
-    /// Whether authorization is enforced, but without the additional checks that `is_strict` turns on.
+    /// Whether permissions are enforced, but only those that release 0.2.0 also checks. This is the state after an
+    /// upgrade, until the operator turns on the newer checks.
     pub fn is_lenient(self) -> bool {
         self.authorization == Authorization::Closed && !self.is_strict
     }

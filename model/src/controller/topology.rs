@@ -5,12 +5,11 @@
 //! declaring an existing object succeeds if the settings are equivalent, so a declaration can be retried.
 //!
 //! The way a log was created determines its *kind*: topic, queue, RabbitMQ stream, Redis stream, JetStream stream or
-//! bucket (`kinds`). One table says which operations apply to which kind (`operations`). Shared code consults that
-//! table, and each protocol only translates a rejection into its own error.
+//! NATS key-value bucket (`kinds.rs`). One table says which operations apply to which kind (`operations.rs`), so that
+//! Redis's DEL cannot delete a Kafka topic, for example. Each protocol only translates a rejection into its own error.
 //!
-//! Redis strings are one more kind, and are all stored in one hidden log (`strings`, ADR 030). `Image::topic` omits its
-//! topic, and its stream belongs to no virtual host, so no client can find the log by name. Code that manages replicas
-//! uses `Image::any_topic`.
+//! The keys and values that Redis clients write with commands such as SET are all stored in one hidden log, which is
+//! one more kind (`strings.rs`, ADR 030). It belongs to no virtual host, and no client can find it by name.
 //!
 //! Invariant: both ends of a binding and the topic of a queue exist. Deleting an object also removes everything that
 //! refers to it.
@@ -66,11 +65,11 @@ pub use strings::PutStrings;
 pub use subjects::{PutStream, SUBJECTS_EXCHANGE, SubjectStream};
 pub use vhosts::VhostMetadata;
 
-/// The default virtual host, which cannot be deleted.
+/// The default virtual host, `/` as in RabbitMQ. It always exists and cannot be deleted.
 pub const DEFAULT_VHOST: &str = "/";
-/// The prefix that is reserved for the names of server-defined queues and exchanges.
+/// Clients cannot create a queue or an exchange whose name begins with `amq.`, which AMQP reserves for the server.
 pub const RESERVED: &str = "amq.";
-/// The prefix of a server-generated queue name. A random id follows it.
+/// A queue that a client declares without a name is named with this prefix and a random id.
 pub const GENERATED: &str = "amq.gen-";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,14 +78,15 @@ pub struct TopologyCommand {
     pub change: TopologyChange,
 }
 
-/// One change of the topology. Add new variants only at the end, because the Raft log stores a variant's position.
+/// A change to a virtual host or to its queues, exchanges, bindings or policies, such as declaring a queue. Add new
+/// variants only at the end, because the Raft log stores a variant's position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopologyChange {
     DeclareQueue(NewQueue),
     DeleteQueue {
         name: String,
-        /// If set, the queue is deleted only if it is stored in this topic. This protects a newer queue with the same
-        /// name.
+        /// If set, the queue is deleted only if its messages are stored in the topic with this id. A late request then
+        /// cannot delete a newer queue with the same name.
         topic: Option<TopicId>,
     },
     DeclareExchange {
@@ -95,20 +95,21 @@ pub enum TopologyChange {
     },
     DeleteExchange {
         name: String,
-        /// If set, the deletion is rejected while the exchange is the source of a binding.
+        /// AMQP's `if-unused` flag: the exchange is not deleted while any queue or exchange is bound to it.
         if_unused: bool,
     },
     Bind(Binding),
     Unbind(Binding),
-    /// Deletes the exclusive queues of a node.
+    /// Deletes the exclusive queues that a node's client connections declared, for example after a restart of the node
+    /// has closed those connections.
     DropOwned {
         node: NodeId,
-        /// If set, keeps the exclusive queues of the node's process with this boot id, which identifies one run of the
-        /// node.
+        /// If set, the exclusive queues that were declared during this run of the node are not deleted. The value is
+        /// the node's boot id, which changes at every start.
         but: Option<u64>,
     },
     AddVhost,
-    /// Deletes a virtual host with everything in it.
+    /// Deletes a virtual host with its queues, exchanges, bindings, policies, permissions and limits.
     DropVhost,
     SetPolicy {
         name: String,
@@ -117,50 +118,55 @@ pub enum TopologyChange {
     DropPolicy {
         name: String,
     },
-    /// [`TopologyChange::DeclareQueue`] with the arguments as the client sent them. Requires storage level 3
-    /// (`storage.version`).
+    /// Creates a queue unless it exists, and stores its `x-` arguments exactly as the client sent them, including
+    /// unknown ones. Requires storage level 3 (`storage.version`).
     DeclareQueueAs(NewQueue, Args),
-    /// [`TopologyChange::DeclareExchange`] with the arguments as the client sent them. Requires storage level 3
-    /// (`storage.version`).
+    /// Creates an exchange unless it exists, and stores its arguments exactly as the client sent them, including
+    /// unknown ones. Requires storage level 3 (`storage.version`).
     DeclareExchangeAs(String, ExchangeSpec, Args),
-    /// [`TopologyChange::SetPolicy`] with the definition as the client sent it. Requires storage level 3
-    /// (`storage.version`).
+    /// Creates or replaces a RabbitMQ policy, and stores its definition exactly as the client sent it, including
+    /// ignored keys such as `ha-mode`. Requires storage level 3 (`storage.version`).
     SetPolicyAs(String, Policy, Args),
-    /// Creates a virtual host if it is missing, and sets its metadata. Requires storage level 3 (`storage.version`).
+    /// Creates a virtual host if it is missing, and sets its description, tags and default queue type. Requires storage
+    /// level 3 (`storage.version`).
     AddVhostAs(VhostMetadata),
-    /// [`TopologyChange::SetPolicyAs`] with a delivery limit that does not apply to classic queues. An existing policy
-    /// that is set again unchanged keeps its behavior. Requires storage level 4 (`storage.version`).
+    /// Creates or replaces a policy whose `delivery-limit` does not apply to classic queues, as in RabbitMQ. An
+    /// unchanged older policy that does limit classic queues continues to do so. Requires storage level 4
+    /// (`storage.version`).
     SetPolicySparingClassic(String, Policy, Args),
-    /// [`TopologyChange::DeclareQueueAs`] that is rejected if the new queue would use an existing topic. Requires
-    /// storage level 4 (`storage.version`).
+    /// Creates a queue unless it exists. A new queue normally adopts a Kafka topic of the same name, with its messages;
+    /// this variant is rejected instead. Requires storage level 4 (`storage.version`).
     DeclareQueueApart(NewQueue, Args),
-    /// Creates a stream unless it exists. Requires storage level 4 (`storage.version`).
+    /// Creates a RabbitMQ or Redis stream, whose messages remain after they are consumed, unless it exists. Requires
+    /// storage level 4 (`storage.version`).
     DeclareStream(NewStream),
-    /// Creates or updates a NATS stream. Requires storage level 4 (`storage.version`).
+    /// Creates a NATS JetStream stream, or changes its subjects and retention limits. Requires storage level 4
+    /// (`storage.version`).
     PutStream(Named<PutStream>),
-    /// Creates [`SUBJECTS_EXCHANGE`] if it is missing. Requires storage level 4 (`storage.version`).
+    /// Creates the topic exchange `amq.nats`, which routes the messages of NATS publishers, if it is missing. Requires
+    /// storage level 4 (`storage.version`).
     AddSubjectsExchange,
-    /// Creates or updates the log of Redis strings, and ignores the command's virtual host. Requires storage level 5
-    /// (`storage.version`).
+    /// Creates the hidden topic that stores all keys and values of Redis commands such as SET, or changes its limits.
+    /// The cluster has one such topic, outside all virtual hosts. Requires storage level 5 (`storage.version`).
     PutStrings(Named<PutStrings>),
-    /// Sets a policy, and allows more policies per virtual host than the older variants do. A delivery limit does not
-    /// apply to classic queues, as with [`TopologyChange::SetPolicySparingClassic`]. Requires storage level 6
-    /// (`storage.version`).
+    /// Creates or replaces a RabbitMQ policy. This variant allows 5,000 policies per virtual host instead of 100, and
+    /// exempts classic queues from a new `delivery-limit`. Requires storage level 6 (`storage.version`).
     PutPolicy(String, Policy, Args),
 }
 
-/// A queue to create unless it exists.
+/// The name and settings from a client's `queue.declare`. If the queue exists, they are only compared with its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewQueue {
     pub name: String,
     pub spec: QueueSpec,
-    /// The id for the queue's topic, if one must be created. The proposer chooses it at random.
+    /// The id for the topic that is created to store the queue's messages. The requesting node chooses it at random,
+    /// because the Raft state machine must be deterministic.
     pub topic: TopicId,
-    /// Whether the server generated the name, which may then begin with [`RESERVED`].
+    /// Whether the server generated the queue's name. Only such a name may begin with `amq.`.
     pub server_named: bool,
 }
 
-/// The declared settings of a queue. A repeated declaration must have equivalent settings.
+/// The flags and `x-` arguments of a queue. Declaring the queue again with conflicting ones fails, as in RabbitMQ.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueSpec {
     /// AMQP's `durable` flag, as declared. It does not affect how the queue is stored.
@@ -170,12 +176,12 @@ pub struct QueueSpec {
     /// The queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
     pub arguments: Arguments,
-    /// The arguments as the client sent them, including unknown ones. The state machine ignores them when it compares
-    /// declarations. `None` if the queue was declared below storage level 3 (`storage.version`).
+    /// The arguments of `queue.declare` as the client sent them, including unknown ones, which the controller does not
+    /// compare when the queue is declared again. `None` for a queue declared below storage level 3 (`storage.version`).
     #[serde(skip)]
     pub declared: Option<Args>,
-    /// For a stream, the protocol that created it. A stream is a queue whose consumers read messages without removing
-    /// them. The comparison of declarations ignores this field.
+    /// If this queue is a stream, whose messages remain after they are consumed, the protocol that created it: AMQP,
+    /// Redis or NATS. `None` for an ordinary queue.
     #[serde(skip)]
     pub stream: Option<Origin>,
 }
@@ -184,7 +190,8 @@ pub struct QueueSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
     pub node: NodeId,
-    /// The boot id of the process that holds the connection. It differs each time the node starts.
+    /// Identifies one run of the node, so that a connection from before a restart is not mistaken for a new connection
+    /// with the same number.
     pub boot: u64,
     pub connection: u64,
 }
@@ -195,17 +202,19 @@ pub struct Queue {
     pub name: String,
     pub spec: QueueSpec,
     pub topic: TopicId,
-    /// The Raft group of the topic's one partition.
+    /// The Raft group that replicates the queue's messages, which are stored in a topic with one partition.
     pub partition_group: GroupId,
-    /// Whether the topic was created for the queue. If so, deleting the queue deletes the topic.
+    /// True if the topic that stores the queue's messages was created with the queue, and so is deleted with it. False
+    /// if the queue adopted an existing Kafka topic, which outlives the queue.
     pub made_topic: bool,
 }
 
-/// The declared settings of an exchange. A repeated declaration must have equivalent settings.
+/// The type, flags and arguments of an exchange. Declaring it again with conflicting ones fails, as in RabbitMQ.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExchangeSpec {
     pub kind: ExchangeKind,
-    /// Whether messages may state a delay before they reach a queue (`x-delayed-message`).
+    /// Whether the exchange has the type `x-delayed-message`, which lets a publisher delay a message's arrival in
+    /// queues.
     pub delayed: bool,
     /// AMQP's `durable` flag, as declared. It does not affect how the exchange is stored.
     pub durable: bool,
@@ -215,10 +224,10 @@ pub struct ExchangeSpec {
     pub internal: bool,
     /// The exchange that gets the messages that match no binding.
     pub alternate: Option<String>,
-    /// The part of a message that a consistent-hash exchange hashes.
+    /// What a consistent-hash exchange hashes to choose a queue: the message's routing key, a header or a property.
     pub hash_on: HashOn,
-    /// The arguments as the client sent them, including unknown ones. The comparison of declarations ignores them.
-    /// `None` if the exchange was declared below storage level 3 (`storage.version`).
+    /// The arguments of `exchange.declare` as the client sent them, including unknown ones, which may differ when the
+    /// exchange is declared again. `None` for an exchange declared below storage level 3 (`storage.version`).
     #[serde(skip)]
     pub declared: Option<Args>,
 }
@@ -232,28 +241,28 @@ pub struct Exchange {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Vhost {
-    /// The description, tags and default queue type. They are empty below storage level 3 (`storage.version`).
+    /// The virtual host's description, tags and default queue type. They are empty below storage level 3
+    /// (`storage.version`).
     pub metadata: Arc<VhostMetadata>,
-    /// Queues by name.
     pub queues: SharedMap<Arc<str>, Arc<Queue>>,
     /// Exchanges by name. The default exchange, which routes by queue name, has no entry.
     pub exchanges: SharedMap<Arc<str>, Arc<Exchange>>,
-    /// Policies by name.
     pub policies: SharedMap<Arc<str>, Arc<Policy>>,
-    /// The bindings of all exchanges, by their destination.
+    /// All bindings of the virtual host, indexed by the queue or exchange that they route to, so that deleting a queue
+    /// finds its bindings without a scan.
     bindings: SharedMultiMap<Destination, Arc<Binding>>,
-    /// The names of the exclusive queues, by the node id and boot id of the process that holds their connection.
+    /// The names of the exclusive queues, grouped by the node that their client is connected to and by that node's boot
+    /// id, so that a restarted node can find the queues left from its previous run.
     exclusive: SharedMultiMap<(NodeId, u64), String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
-    /// Virtual hosts by name.
     pub vhosts: SharedMap<Arc<str>, Arc<Vhost>>,
     by_topic: SharedMap<TopicId, Arc<Queue>>,
 }
 
-/// A virtual host without its indexes, as stored in a Raft snapshot.
+/// A virtual host's queues, exchanges, bindings and policies as plain lists, for the controller's Raft snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VhostSnapshot {
     pub name: String,
@@ -296,12 +305,12 @@ impl Vhost {
         self.exchanges.get(name)
     }
 
-    /// All bindings, without the default exchange's.
+    /// All bindings of the virtual host, except the implicit binding of each queue to the default exchange.
     pub fn bindings(&self) -> impl Iterator<Item = Binding> {
         self.exchanges.values().flat_map(|exchange| exchange.bindings.bindings()).cloned()
     }
 
-    /// The bindings whose destination is `destination`.
+    /// The bindings that route messages to the given queue or exchange.
     pub fn bindings_to<'a>(&'a self, destination: &Destination) -> impl Iterator<Item = &'a Arc<Binding>> + use<'a> {
         self.bindings.sets().get(destination).into_iter().flatten()
     }
@@ -343,7 +352,7 @@ impl Topology {
         self.vhosts.get(name)
     }
 
-    /// The queue or stream that is stored in `topic`, if any.
+    /// The queue or stream whose messages are stored in `topic`, or `None` for a plain Kafka topic.
     pub fn queue_of_topic(&self, topic: TopicId) -> Option<&Arc<Queue>> {
         self.by_topic.get(&topic)
     }
@@ -367,13 +376,13 @@ impl Topology {
 }
 
 impl Image {
-    /// The queue or stream that is stored in `topic`, if any.
+    /// The queue or stream whose messages are stored in `topic`, or `None` for a plain Kafka topic.
     pub fn queue_of_topic(&self, topic: TopicId) -> Option<&Arc<Queue>> {
         self.topology.queue_of_topic(topic)
     }
 
-    /// Applies a change to a private copy of the image, to learn what the controller would do. Returns whether anything
-    /// changed.
+    /// Applies a change, such as a queue declaration, to the caller's own copy of the cluster metadata without Raft, to
+    /// predict whether the controller would accept it. Returns whether the copy changed.
     ///
     /// # Errors
     /// The change is rejected, and the copy stays as it was.
@@ -390,7 +399,8 @@ impl Image {
     }
 }
 
-/// Applies a topology command. Returns whether the image changed, and the outcome for the proposer.
+/// Applies a committed change to a virtual host, queue, exchange, binding or policy. Returns whether the cluster
+/// metadata changed, and the result to send to the node that requested the change.
 pub(super) fn change_topology(image: &mut Image, command: TopologyCommand, terms: &Terms) -> (bool, Outcome) {
     let TopologyCommand { vhost, change } = command;
     let result = match change {
@@ -453,7 +463,8 @@ pub(super) fn change_topology(image: &mut Image, command: TopologyCommand, terms
     (matches!(result, Ok(true)), Outcome::Topology(result.map(drop)))
 }
 
-/// Asserts in debug builds that every binding has its destination and every queue its topic.
+/// Asserts in debug builds that every binding leads to an existing queue or exchange, and that the topic that stores
+/// each queue's messages exists.
 pub(super) fn check_topology(image: &Image, vhost: &str) {
     let Some(vhost) = image.topology.vhost(vhost) else { return };
     if !is_checked_in_full(vhost.queues.len().max(vhost.exchanges.len()).max(vhost.bindings.len())) {
@@ -471,7 +482,7 @@ pub(super) fn check_topology(image: &Image, vhost: &str) {
     check!(whole && counted == indexed, TopologyWhole, "{counted} bindings of {indexed}");
 }
 
-/// The approximate size of the arguments' names and values, in bytes.
+/// The approximate size in bytes of the names and values in an AMQP argument table.
 fn size_of(arguments: &Args) -> usize {
     arguments.iter().map(|(name, value)| name.len() + value.size()).sum()
 }

@@ -1,5 +1,5 @@
-//! A change to one entry of the quota table. The proposer validates the entity and the values when it builds the
-//! change, and the state machine does not validate them again.
+//! Builds and validates a request to change the quotas of one user, client id, IP address, virtual host or topic
+//! prefix. The node that receives the request validates it; the controller's state machine does not do so again.
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -11,11 +11,11 @@ use crate::controller::{Code, Error, Image};
 use crate::level::Level;
 use crate::limits::NAME_BYTES_MAX;
 
-/// Sets or removes quotas of one entity. Keys that the change omits keep their values.
+/// Sets or removes quotas of one user, client id or other entity. Quotas that are not mentioned keep their values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaChange {
     pub(super) entity: QuotaEntity,
-    /// The new values in thousandths. `None` removes the key.
+    /// The new value of each quota, multiplied by 1,000 to store fractions as integers. `None` removes the quota.
     pub(super) values: BTreeMap<QuotaKey, Option<u64>>,
 }
 
@@ -59,14 +59,14 @@ impl QuotaChange {
         Ok(Self { entity, values })
     }
 
-    /// The storage level (`storage.version`) that the change needs. An older build cannot decode a newer key, even in a
-    /// removal.
+    /// The lowest storage level (`storage.version`) at which all nodes can decode this quota change. Even the removal
+    /// of a newer quota, such as `max-disk-bytes`, needs that quota's level.
     pub(crate) fn level(&self) -> Level {
         let of_entity = if self.entity.topic_prefix.is_some() { Level::V6 } else { Level::V5 };
         self.values.keys().map(|key| key.level()).fold(of_entity, Level::max)
     }
 
-    /// The entity in its normalized form, as the table stores it.
+    /// The user, client id or other entity whose quotas are changed. An IP address is in its canonical form.
     pub fn entity(&self) -> &QuotaEntity {
         &self.entity
     }
@@ -76,7 +76,7 @@ impl QuotaChange {
     }
 }
 
-/// Formats the change for the audit log.
+/// Describes the change for the audit log, such as `change the quotas of user 'ann': max-connections=10`.
 impl fmt::Display for QuotaChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "change the quotas of {}:", self.entity)?;
@@ -88,7 +88,8 @@ impl fmt::Display for QuotaChange {
 }
 
 impl QuotaEntity {
-    /// Validates the entity, and normalizes its IP address to the form that the listeners look up.
+    /// Checks that a quota names one valid target, and not both a user and a virtual host, for example. Rewrites an IP
+    /// address in canonical form, so that it matches the address of a connection.
     fn checked(mut self) -> Result<Self, Error> {
         let kinds = [
             self.user.is_some() || self.client_id.is_some(),

@@ -1,5 +1,5 @@
 //! Finds the disk quotas that apply to a topic. A *tenant* is a virtual host or a topic prefix that has such a quota.
-//! Invariant: no quota applies to the coordinator shards, so offset commits and transaction state are never rejected.
+//! Invariant: no quota applies to `__consumer_offsets`, so offset commits and transaction state are never rejected.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::QuotaEntity;
@@ -42,8 +42,8 @@ impl DiskTenants {
         if topic.is_internal() {
             return BTreeSet::new();
         }
-        // All Redis strings share one log, so no prefix quota can apply to them. They count toward the default virtual
-        // host.
+        // The hidden topic stores the values of all Redis string keys together, so no quota for a name prefix can
+        // apply. The topic counts toward the disk quota of the default virtual host.
         if topic.is_hidden() {
             return self.by_vhost.get(DEFAULT_VHOST).into_iter().collect();
         }

@@ -1,7 +1,7 @@
-//! Reads and changes the [`Quotas`] in the image.
+//! Reads and changes the quotas in the cluster metadata.
 //!
-//! Deleting a user or a virtual host also deletes its limits. This does not alter how older log entries apply, because
-//! the table is empty below storage level 5 (`storage.version`).
+//! Deleting a user or a virtual host also deletes its limits, such as `max-connections`. Raft entries from below
+//! storage level 5 (`storage.version`) still replay with the same result, because no quotas exist at those levels.
 use std::sync::Arc;
 
 use super::{QuotaChange, QuotaEntity, QuotaKey, Quotas};
@@ -19,7 +19,8 @@ impl Image {
         change.values.get(&QuotaKey::MaxQueues).is_some_and(|after| after.is_none_or(|after| after > before))
     }
 
-    /// Applies one quota change. Outside the state machine, call this only on a private copy of the image.
+    /// Sets or removes quotas of one user, virtual host or other entity. This bypasses Raft, so code outside the
+    /// controller's state machine may call it only on its own copy of the metadata.
     ///
     /// # Errors
     /// The virtual host does not exist, or the table is full.
@@ -41,7 +42,8 @@ pub(in crate::controller) fn set_quotas(image: &mut Image, changes: Vec<QuotaCha
     changes.into_iter().map(|change| image.set_quota(change)).collect()
 }
 
-/// Removes the limits of a deleted user or virtual host, as RabbitMQ does. A user's rate quotas stay, as in Kafka.
+/// Removes limits such as `max-connections` when their user or virtual host is deleted, as RabbitMQ does. A user's rate
+/// quotas, such as `producer_byte_rate`, stay, as in Kafka.
 pub(in crate::controller) fn drop_limits_of(image: &mut Image, entity: QuotaEntity) {
     if image.quotas().0.contains_key(&entity) {
         let values = QuotaKey::ALL.into_iter().filter(|key| key.is_limit()).map(|key| (key, None)).collect();

@@ -15,10 +15,11 @@ use crate::named::is_default;
 
 /// The wildcard, which matches every resource name, user or host.
 pub const ANY: &str = "*";
-/// The prefix of a user principal. No other type of principal can authenticate.
+/// The prefix of a user in an ACL, as in `User:ann`. An ACL for any other type of principal matches no client.
 pub const USER_TYPE: &str = "User:";
 
-/// One ACL binding. The binary search in the sorted list of ACLs depends on the order of these fields.
+/// A Kafka ACL: allows or denies one operation on a resource to a principal from a host. Do not reorder the fields,
+/// because lookups use binary search in a list that is sorted by them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Acl {
     pub kind: Kind,
@@ -28,7 +29,7 @@ pub struct Acl {
     pub name: String,
     /// The principal, such as `User:ann`.
     pub principal: String,
-    /// The client's address.
+    /// The IP address that the client must connect from for the ACL to match, or `*` for any address.
     pub host: String,
     pub operation: Operation,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -44,7 +45,8 @@ pub struct Asker<'a> {
 }
 
 impl Acl {
-    /// Rejects an ACL that could never match, because such a deny would only appear to protect a resource.
+    /// Rejects an ACL that could never match a request, such as one with a host name instead of an IP address. A deny
+    /// ACL of that sort would only appear to protect a resource.
     pub(super) fn check(&self) -> Result<(), Error> {
         let is_named = |(kind, name): (&str, &str)| !kind.is_empty() && !name.is_empty();
         let why = if self.kind.kafka().is_none() || self.operation.kafka().is_none() {
@@ -77,8 +79,8 @@ impl Acl {
             && (self.host == ANY || is_host())
     }
 
-    /// Whether the ACL covers `operation`. As in Kafka, allowing an operation can imply permission to describe the
-    /// resource, whereas a deny implies nothing.
+    /// Whether the ACL covers `operation`. As in Kafka, allowing Read, Write, Delete or Alter also allows Describe, but
+    /// denying them does not deny Describe.
     fn covers(&self, operation: Operation) -> bool {
         use Operation::*;
         let is_implied = matches!(
@@ -131,7 +133,8 @@ fn of_user<'a>(placed: &'a [Arc<Acl>], user: &str) -> impl Iterator<Item = &'a A
 /// Finds an ACL that lets the user write to at least one topic or stream.
 pub(super) fn writing_any<'a>(acls: &'a [Arc<Acl>], asker: Asker<'_>) -> Option<&'a Arc<Acl>> {
     let writing = acls.iter().filter(|acl| acl.kind == Kind::Topic && acl.applies(asker, Operation::Write));
-    // To test a prefix ACL, use a name that has the prefix and that no literal ACL matches.
+    // For a prefix ACL, check a made-up topic name: the prefix and a NUL byte. Only wildcard and prefix denies can
+    // match that name, so a deny for one topic does not hide the other topics with the prefix.
     let names = writing.map(|acl| if acl.is_prefix { format!("{}\0", acl.name) } else { acl.name.clone() });
     let of_topics = names.filter_map(|name| deciding(acls, asker, Operation::Write, Kind::Topic, &name));
     let vhosts = acls.iter().filter(|acl| acl.kind == Kind::Vhost);

@@ -1,4 +1,5 @@
-//! Applies changes to the security state. Each change in a command is accepted or rejected independently.
+//! Applies changes to users, permissions, certificate authorities and security settings. One Raft entry can hold
+//! several changes, and each is accepted or rejected independently.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,20 +25,22 @@ pub enum SecurityChange {
     },
     FirstAuthority(Authority),
     NextAuthority(Authority),
-    /// Completes a rotation: the next CA, which must have this name, replaces the current CA.
+    /// Replaces the cluster's certificate authority (CA) with the new CA that was added earlier under this name.
     SwitchAuthority(String),
     RequireTls(bool),
     RequireLogin(bool),
     Authorize(Authorization),
     AddAcl(Acl),
     RemoveAcl(Acl),
-    /// Adds a grant, or replaces the grant for the same user, virtual host and exchange.
+    /// Sets a user's RabbitMQ permissions (configure, write, read) in a virtual host, or the user's topic permissions
+    /// for one exchange. Replaces the previous ones.
     PutGrant(Grant),
     RemoveGrant(GrantPlace),
-    /// Invalidates the user's current logins by giving the user a new id.
+    /// Ends the user's current sessions without changing the credentials. The user gets a new id, and a session is
+    /// valid only for the id that it logged in with.
     Disconnect(String),
     MakeStrict,
-    /// Adds an ACL of the kind `Vhost`, which applies to the streams of that virtual host. Requires storage level 5
+    /// Adds an ACL that covers all streams of a virtual host, instead of naming one topic. Requires storage level 5
     /// (`storage.version`).
     AddStreamsAcl(Acl),
 }
@@ -52,11 +55,12 @@ pub struct UserChange {
     pub tags: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub password: Option<Password>,
-    /// The change to the token binding, which selects the OAuth tokens that authenticate as the user. Requires storage
-    /// level 6 (`storage.version`).
+    /// Keeps, sets or removes the issuer and subject of the OAuth tokens that authenticate as the user. Requires
+    /// storage level 6 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub binding: Update<TokenBinding>,
-    /// The change to the user's nkey, the public key for NATS logins. Requires storage level 6 (`storage.version`).
+    /// Keeps, sets or removes the user's public key for NATS logins (nkey). Requires storage level 6
+    /// (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub nkey: Update<Nkey>,
 }
@@ -83,7 +87,8 @@ impl<T: PartialEq> Update<T> {
     }
 }
 
-/// A precondition of a change: whether the user must already exist.
+/// Whether a request to create or update a user requires that the user exists, requires that it does not, or accepts
+/// both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Presence {
     #[default]
@@ -92,7 +97,7 @@ pub enum Presence {
     Present,
 }
 
-/// Formats the change for the audit log, without its secrets.
+/// Describes a security change for the audit log, such as `remove user 'ann'`. Passwords and keys are left out.
 impl fmt::Display for SecurityChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -138,7 +143,7 @@ impl fmt::Display for SecurityChange {
 }
 
 impl Security {
-    /// Applies one change to the security state.
+    /// Applies one change, such as adding a user, removing an ACL or requiring TLS.
     ///
     /// # Errors
     /// The change is rejected, and nothing has changed.
@@ -206,8 +211,8 @@ impl Security {
         let has_lost_binding = binding.apply_to(&mut user.binding);
         let has_lost_nkey = nkey.apply_to(&mut user.nkey);
 
-        // Give the user a new id, which invalidates the current logins. They may have used the OAuth token binding or
-        // the NATS nkey that was just removed or replaced.
+        // End the user's sessions, because they may have logged in with the OAuth identity or the NATS key that was
+        // just removed or replaced. A session is valid only while the user's id stays the same.
         if has_lost_binding || has_lost_nkey {
             user.id = self.changes + 1;
         }
@@ -221,7 +226,8 @@ impl Security {
         Ok(())
     }
 
-    /// Checks that the user's token binding is valid, and that no other user has the same binding or nkey.
+    /// Checks that the user's OAuth issuer, claim and subject are well formed, and that no other user has the same
+    /// OAuth identity or NATS public key.
     fn check_identities(&self, name: &str, user: &User) -> Result<(), Error> {
         if let Some(binding) = &user.binding {
             let parts = [&binding.issuer, &binding.claim, &binding.subject];
@@ -249,7 +255,7 @@ impl Security {
         Ok(())
     }
 
-    /// Removes a user. The user's grants are removed too, as in RabbitMQ, but ACLs that name the user stay, as in
+    /// Removes a user with the user's RabbitMQ permissions, as RabbitMQ does. ACLs that name the user stay, as in
     /// Kafka.
     fn remove_user(&mut self, name: &str) -> Result<(), Error> {
         self.users.remove(name).ok_or_else(|| no_user(name))?;
@@ -267,8 +273,8 @@ impl Security {
         self.put_user(UserChange { name, password, ..UserChange::default() })
     }
 
-    /// Deletes one SCRAM credential. As in Kafka, deleting the last one deletes the user, unless the user has tags, a
-    /// token binding or an nkey.
+    /// Deletes one SCRAM credential. As in Kafka, deleting the last one deletes the user, unless the user has RabbitMQ
+    /// tags or can still log in with an OAuth token or a NATS key.
     fn delete_keys(&mut self, name: String, algorithm: Algorithm) -> Result<(), Error> {
         let user = self.users.get_mut(&name).filter(|user| user.password.scram.contains_key(&algorithm));
         let absent = || format!("the user '{name}' has no credential for {}", algorithm.mechanism());

@@ -1,5 +1,6 @@
-//! Grants, which are RabbitMQ's permissions and topic permissions: a user's regular expressions in one virtual host.
-//! The state machine never compiles an expression. The proposer validates it, and the authorizing node matches it.
+//! A *grant* holds a user's RabbitMQ permissions in one virtual host: regular expressions for the names that the user
+//! may configure, write and read. The controller only stores the expressions; the node that serves a request matches
+//! them.
 
 use std::fmt;
 
@@ -8,12 +9,13 @@ use serde::{Deserialize, Serialize};
 use super::Operation;
 use crate::named::is_default;
 
-/// The user and the scope of a grant. At most one grant exists for each such key.
+/// Identifies a set of RabbitMQ permissions by user and virtual host, and for topic permissions also by exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GrantPlace {
     pub user: String,
     pub vhost: String,
-    /// The exchange of a RabbitMQ topic permission, whose expressions match routing keys. `None` in an ordinary grant.
+    /// For a RabbitMQ topic permission, the exchange whose routing keys it restricts. `None` for ordinary permissions,
+    /// which restrict the names of queues and exchanges.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exchange: Option<String>,
 }
@@ -32,7 +34,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// The expression that matches every name.
+    /// The regular expression that permits access to every queue and exchange.
     pub const EVERYTHING: &str = ".*";
 
     pub fn of_everything(user: &str, vhost: &str) -> Self {

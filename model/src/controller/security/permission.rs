@@ -1,4 +1,5 @@
-//! A permission is one operation on one resource. Every protocol expresses its authorization checks in these types.
+//! A permission is one operation on one resource, such as writing to the topic `orders`. Kafka, AMQP, Redis and NATS
+//! requests are all authorized in these terms.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,7 +11,8 @@ pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// The name of the default exchange in RabbitMQ's permissions.
 pub const DEFAULT_EXCHANGE: &str = "amq.default";
 
-/// Defines an enum whose variants have a name for messages and JSON, and a Kafka code if Kafka knows the variant.
+/// Defines an enum of operations or resource types. Each variant has a name, such as `describe-configs`, and its number
+/// in Kafka's ACL requests if Kafka has one.
 macro_rules! words {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal, $code:expr;)* }) => {
         $(#[$about])*
@@ -28,7 +30,7 @@ macro_rules! words {
                 Self::ALL.iter().copied().find(|one| one.word() == word)
             }
 
-            /// The code in Kafka's protocol, or `None` if Kafka has no such value.
+            /// The number of this operation or resource type in Kafka's ACL requests, or `None` if Kafka lacks it.
             pub const fn kafka(self) -> Option<i8> {
                 match self { $(Self::$variant => $code),* }
             }
@@ -41,8 +43,8 @@ macro_rules! words {
 }
 
 words! {
-    /// The operations of Kafka and RabbitMQ. On a queue or an exchange, any of RabbitMQ's three permissions allows
-    /// `Describe`.
+    /// What a permission lets a user do: one of Kafka's ACL operations, or RabbitMQ's configure, write or read. Any of
+    /// RabbitMQ's three also lets the user describe the queue or exchange.
     Operation {
         All = "all", Some(2);
         Read = "read", Some(3);
@@ -63,7 +65,8 @@ words! {
 }
 
 words! {
-    /// The type of a resource. ACLs govern Kafka's types, and grants govern RabbitMQ's.
+    /// The type of resource that a permission is for. Kafka's ACLs control topics, groups and the like, and RabbitMQ's
+    /// permissions control queues and exchanges.
     Kind {
         Topic = "topic", Some(2);
         Group = "group", Some(3);
@@ -71,11 +74,12 @@ words! {
         TransactionalId = "transactional-id", Some(5);
         DelegationToken = "delegation-token", Some(6);
         User = "user", Some(7);
-        /// A virtual host. An ACL on it covers the streams of that virtual host and their consumer groups (cursors).
+        /// A virtual host. An ACL on it covers all streams of that virtual host and their consumer groups.
         Vhost = "vhost", None;
         Queue = "queue", None;
         Exchange = "exchange", None;
-        /// The topic that stores a queue, when it is accessed through the queue. Only a deny ACL has an effect on it.
+        /// The topic that stores a queue's messages, when a client uses the queue. The client needs no ACL that allows
+        /// the topic, but an ACL that denies it also blocks the queue.
         TopicOfQueue = "topic-of-queue", None;
     }
 }
@@ -84,9 +88,10 @@ words! {
 pub struct Resource<'a> {
     pub kind: Kind,
     pub name: Cow<'a, str>,
-    /// The virtual host of a queue, of an exchange, or of the stream that a topic or a group stands for.
+    /// The virtual host of a queue or an exchange. It is also set for a topic or a consumer group that belongs to a
+    /// stream, so that ACLs on the whole virtual host apply.
     pub vhost: Option<Cow<'a, str>>,
-    /// A routing key of a topic exchange.
+    /// The routing key that is checked against RabbitMQ's topic permissions, if the resource is a topic exchange.
     pub key: Option<Cow<'a, str>>,
 }
 
@@ -124,7 +129,8 @@ impl<'a> Resource<'a> {
         Self { vhost: Some(vhost.into()), ..Self::new(Kind::Exchange, name) }
     }
 
-    /// Builds a resource from user input. Ignores `vhost` and `key` if this kind of resource does not have them.
+    /// Builds the resource for a permission check from names that an operator typed. Ignores the virtual host and the
+    /// routing key where they make no sense, as for the cluster resource.
     pub fn named(kind: Kind, name: &'a str, vhost: &'a str, key: Option<&'a str>) -> Self {
         match kind {
             Kind::Cluster => Self::CLUSTER,
@@ -145,12 +151,12 @@ impl<'a> Resource<'a> {
         Self { key: Some(key.into()), ..self }
     }
 
-    /// The virtual host whose grant governs this resource, if the resource is a queue or an exchange.
+    /// The virtual host whose RabbitMQ permissions control this queue or exchange. `None` for any other resource.
     pub fn granted_in(&self) -> Option<&str> {
         self.vhost.as_deref().filter(|_| matches!(self.kind, Kind::Queue | Kind::Exchange))
     }
 
-    /// The total length of the name, the virtual host and the routing key.
+    /// The combined length in bytes of the resource's name, virtual host and routing key.
     pub fn bytes(&self) -> usize {
         self.name.len() + self.vhost.iter().chain(&self.key).map(|text| text.len()).sum::<usize>()
     }

@@ -19,7 +19,7 @@ pub struct Rules {
     acls: Vec<Arc<Acl>>,
     #[serde(default, skip_serializing_if = "is_default")]
     grants: Vec<Arc<Grant>>,
-    /// The stored size of all ACLs and grants, in bytes.
+    /// The encoded size in bytes of all ACLs and RabbitMQ permissions, which is limited to keep the metadata small.
     bytes: usize,
 }
 
@@ -106,15 +106,16 @@ impl Rules {
         Ok(())
     }
 
-    /// Removes the grants that `is_meant` selects, and returns whether there were any.
+    /// Removes the RabbitMQ permissions that match a predicate, such as all of one user. Returns whether there were
+    /// any.
     pub(super) fn remove_grants(&mut self, is_meant: impl Fn(&GrantPlace) -> bool) -> bool {
         let freed: usize = self.grants.extract_if(.., |grant| is_meant(&grant.place)).map(|grant| size(&grant)).sum();
         self.bytes = self.bytes.saturating_sub(freed);
         freed > 0
     }
 
-    /// Checks that `count` ACLs or grants, and a total size of `bytes`, are within the limits. If so, records `bytes`
-    /// as the size of all ACLs and grants.
+    /// Rejects a change that would exceed the cluster's limit on the number or the total size of ACLs and RabbitMQ
+    /// permissions. Otherwise records `bytes` as the new total size.
     fn resize(&mut self, count: usize, bytes: usize) -> Result<(), Error> {
         if count > RULES_MAX || bytes > RULES_BYTES_MAX {
             let most = RULES_BYTES_MAX >> 20;

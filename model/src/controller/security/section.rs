@@ -1,4 +1,5 @@
-//! Reads and changes the [`Security`] state in the image, including the rules that involve virtual hosts and quotas.
+//! Applies changes to users and permissions in the cluster metadata, including those that involve other metadata: for
+//! example, deleting a user also deletes the user's connection limits.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ impl Image {
         &self.settings.sections.security
     }
 
-    /// A snapshot without the security state and its secrets, for a backup that a non-administrator requests.
+    /// A snapshot of the cluster metadata without users, permissions and private keys, for a backup that a
+    /// non-administrator requests.
     pub fn without_security(&self) -> Snapshot {
         let mut snapshot = self.snapshot();
         *snapshot.security_mut() = Security::default();
@@ -19,7 +21,8 @@ impl Image {
     }
 }
 
-/// Applies security changes, each with its own result. Deleting a user also deletes the user's limits.
+/// Applies changes to users, permissions and security settings, and returns one result for each. Deleting a user also
+/// deletes the user's `max-connections` and `max-channels`.
 pub(in crate::controller) fn secure(image: &mut Image, changes: Vec<SecurityChange>) -> Vec<Result<(), Error>> {
     let apply = |change: SecurityChange| match change {
         SecurityChange::PutGrant(Grant { place, .. }) if image.topology.vhost(&place.vhost).is_none() => {
@@ -38,7 +41,8 @@ pub(in crate::controller) fn secure(image: &mut Image, changes: Vec<SecurityChan
     changes.into_iter().map(apply).collect()
 }
 
-/// Removes the grants of a deleted virtual host, so that a new virtual host with the same name does not inherit them.
+/// Removes all RabbitMQ permissions in a deleted virtual host, so that a new one with the same name does not inherit
+/// them.
 pub(in crate::controller) fn drop_grants_in(image: &mut Image, vhost: &str) {
     if image.security().rules.grants().iter().any(|grant| grant.place.vhost == vhost) {
         let security = security_mut(image);

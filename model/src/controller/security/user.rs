@@ -11,11 +11,11 @@ use crate::named::is_default;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// A login is valid only while the user keeps this id. The id is the number of the security change that created or
-    /// disconnected the user, or that revoked a token binding or an nkey.
+    /// A session is valid only while its user keeps the id that it logged in with. Disconnecting the user, recreating
+    /// the user, or revoking the user's OAuth identity or NATS key assigns a new id, and so ends all sessions.
     pub id: u64,
-    /// The user's tags, in the order given: RabbitMQ's tags, and Flotilla's `operator`. Unknown tags are stored, but
-    /// have no effect.
+    /// The tags that give the user roles: RabbitMQ's, such as `administrator`, and Flotilla's `operator`. Unknown tags
+    /// are stored, but have no effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -29,14 +29,15 @@ pub struct User {
     pub nkey: Option<Nkey>,
 }
 
-/// Selects the OAuth tokens that authenticate as a user. No two users have the same binding.
+/// The OAuth identity of a user: a token authenticates as the user if it has this issuer and this value in the given
+/// claim. No two users have the same identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenBinding {
-    /// The URL of the token issuer. The binding does not use the issuer's name from the config, because reassigning
-    /// that name would hand the user to another issuer.
+    /// The URL of the OAuth token issuer. The issuer's name in the node's config is not used, because pointing that
+    /// name at another issuer would let that issuer's tokens authenticate as the user.
     pub issuer: String,
     pub claim: String,
-    /// The value that the token's claim named `claim` must have.
+    /// The value that identifies the user in an OAuth token, such as the value of the token's `sub` claim.
     pub subject: String,
 }
 
@@ -44,22 +45,22 @@ pub struct TokenBinding {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nkey {
     pub key: String,
-    /// The virtual host of the connections that log in with the key.
+    /// The virtual host that a NATS client works in after it logs in with this public key.
     pub vhost: String,
 }
 
-/// What a user may do on the admin port.
+/// What a user may do through the HTTP admin API. A user gets a role from a RabbitMQ tag such as `monitoring`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// The user may use RabbitMQ's management API.
     Management,
     /// The user may use RabbitMQ's management API, and set policies through it.
     Policymaker,
-    /// The user may see all resources and their statistics.
+    /// The user may list all topics, queues and other resources with their statistics, but not change them.
     Viewer,
-    /// The user may do everything except change the security settings.
+    /// The user may use the whole admin API, except to change security settings such as users and permissions.
     Operator,
-    /// The user may do everything, including changes to the security settings.
+    /// The user may use the whole admin API, and change security settings such as users and permissions.
     Admin,
 }
 
@@ -81,7 +82,7 @@ impl Role {
         Self::ALL.into_iter().find(|role| role.name() == name)
     }
 
-    /// The tag that gives this role.
+    /// The user tag that gives this role, such as RabbitMQ's `administrator` or `monitoring`.
     pub const fn tag(self) -> &'static str {
         match self {
             Self::Viewer => "monitoring",
@@ -114,15 +115,17 @@ impl User {
     }
 }
 
-/// The hashes of a user's password. They are empty for a user who logs in only by certificate, token or nkey.
+/// The hashes of a user's password. They are empty for a user who logs in only with a TLS certificate, an OAuth token
+/// or a NATS key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Password {
     #[serde(default, skip_serializing_if = "is_default")]
     pub scram: BTreeMap<Algorithm, ScramKeys>,
-    /// Whether all SCRAM keys derive from one password. If so, setting the keys of one mechanism removes the others.
+    /// Whether the SCRAM-SHA-256 and SCRAM-SHA-512 credentials derive from the same password. If so, replacing one
+    /// removes the other, so that the old password stops working.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_one: bool,
-    /// A hash imported from RabbitMQ. It can verify a plain password, but cannot be used for SCRAM.
+    /// A password hash imported from RabbitMQ. It can verify a plain password, but cannot be used for SCRAM.
     #[serde(default, skip_serializing_if = "is_default")]
     pub imported: Option<SaltedHash>,
 }
@@ -161,7 +164,8 @@ pub struct SaltedHash {
     pub hash: Secret,
 }
 
-/// Checks that every protocol and every ACL can represent the user name, and that the name has no special meaning.
+/// Checks that a user name works in every protocol and in ACLs. For example, it may not contain `:`, or be the wildcard
+/// `*`.
 ///
 /// # Errors
 /// `UnacceptableCredential`, with a message that states the rule.

@@ -1,5 +1,4 @@
-//! Parses the `x-` arguments of a queue. [`Arguments`] holds only those that have an effect, and a repeated declaration
-//! is compared by them. `QueueSpec::declared` keeps all arguments as the client sent them.
+//! Parses the `x-` arguments of AMQP's `queue.declare`, such as `x-message-ttl`. Unknown arguments are ignored.
 //!
 //! Invariant: an invalid value of a known argument is rejected with an error that names the argument.
 
@@ -13,10 +12,11 @@ use crate::exchange::{ArgValue, Args};
 use crate::limits::QUEUE_MS_MAX;
 use crate::planted::{self, Bug};
 
-/// The default of `x-delayed-retry-max`.
+/// The longest delay before a failed message is redelivered, if the queue does not set `x-delayed-retry-max`.
 const RETRY_MS_MAX: i64 = 60 * 60 * 1_000;
 
-/// The values of `x-delayed-retry-type`, each with the requeues that it delays.
+/// The values of the queue argument `x-delayed-retry-type`, which selects whether redelivery is delayed after a
+/// `basic.nack` (`returned`), after a `basic.reject` or a closed channel (`failed`), always or never.
 pub(super) const RETRY_TYPES: [(&str, &[Requeue]); 4] = [
     ("disabled", &[]),
     ("all", &[Requeue::Returned, Requeue::Failed]),
@@ -24,24 +24,24 @@ pub(super) const RETRY_TYPES: [(&str, &[Requeue]); 4] = [
     ("failed", &[Requeue::Failed]),
 ];
 
-/// The way in which a delivered message returns to its queue.
+/// Why a delivered message returns to its queue. A queue can be set to delay redelivery for only one of the reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requeue {
     /// The consumer returned the message with `basic.nack`.
     Returned,
-    /// The consumer used `basic.reject`, or its channel closed.
+    /// The consumer returned the message with `basic.reject`, or its channel closed before it acknowledged.
     Failed,
 }
 
 /// What a full queue does with a new message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overflow {
-    /// The oldest message is dropped.
+    /// A full queue drops its oldest message to make room for a new one.
     #[default]
     DropHead,
-    /// The new message is rejected.
+    /// A full queue rejects a new message.
     RejectPublish,
-    /// The new message is rejected and dead-lettered.
+    /// A full queue rejects a new message, and sends it to the dead-letter exchange.
     RejectPublishDlx,
 }
 
@@ -57,7 +57,7 @@ impl Overflow {
     }
 }
 
-/// The queue arguments that have an effect, in parsed form.
+/// The parsed `x-` arguments of a queue that Flotilla implements, such as its message TTL and maximum length.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arguments {
     /// `x-message-ttl`: a message expires after this long in the queue.
@@ -74,14 +74,14 @@ pub struct Arguments {
     pub dead_letter_exchange: Option<String>,
     /// `x-dead-letter-routing-key`: replaces the routing key of a dead-lettered message.
     pub dead_letter_routing_key: Option<String>,
-    /// `x-max-priority`: a message with a higher priority is treated as having this one. See
-    /// [`super::QueueSpec::priority_max`].
+    /// `x-max-priority`: the queue's highest priority. A message with a higher priority is treated as having this one.
     pub max_priority: Option<u8>,
     /// `x-single-active-consumer`: the queue delivers to only one consumer at a time.
     pub single_active_consumer: bool,
     /// `x-queue-type`, as given: `classic`, `quorum` or `stream`.
     pub queue_type: Option<String>,
-    /// `x-delivery-limit`, as declared. Both `None` and -1 mean no limit. See [`Arguments::failures_max`].
+    /// `x-delivery-limit`: how often a message may be redelivered after a failure before it is dead-lettered or
+    /// dropped. Both `None` and -1 mean no limit.
     pub delivery_limit: Option<i32>,
     /// `x-consumer-timeout`: an unacknowledged delivery is requeued after this long.
     pub consumer_timeout_ms: Option<i64>,
@@ -89,12 +89,13 @@ pub struct Arguments {
     pub retry: Option<Backoff>,
     /// `x-max-rate`: the maximum number of deliveries per second.
     pub max_rate: Option<u32>,
-    /// `x-dedup-window`: a message whose key was seen within this time is a duplicate.
+    /// `x-dedup-window`: a message is confirmed but not stored if the queue accepted one with the same `x-dedup-key`
+    /// header or message id within this time.
     pub dedup_ms: Option<i64>,
 }
 
 impl Arguments {
-    /// Parses the arguments that a client sent. Unknown arguments are ignored, as in RabbitMQ.
+    /// Parses the `x-` arguments of a queue declaration. Unknown arguments are ignored, as in RabbitMQ.
     ///
     /// # Errors
     /// An argument has the wrong type, is out of range, or needs another argument that is missing.
@@ -136,7 +137,7 @@ impl Arguments {
                 "x-dedup-window" => read.dedup_ms = Some(number(name, value, 1, QUEUE_MS_MAX)?),
                 "x-delayed-retry-min" => retry_min = Some(number(name, value, 0, QUEUE_MS_MAX)?),
                 "x-delayed-retry-max" => retry_max = Some(number(name, value, 0, QUEUE_MS_MAX)?),
-                // The retry type is only validated here, because `TypedRetry` reads it from the declared arguments.
+                // Only validate the value here. `retry.rs` reads it later from the queue's unparsed arguments.
                 "x-delayed-retry-type" => _ = one_of(name, value, &RETRY_TYPES)?,
                 other => unknown.push(other),
             }
@@ -145,7 +146,7 @@ impl Arguments {
         Ok((read, unknown))
     }
 
-    /// The arguments that are set, by name, as a client would give them.
+    /// Converts the parsed queue arguments back to names and values, such as `x-max-length` = 10. Omits unset ones.
     pub fn named(&self) -> BTreeMap<&'static str, ArgValue> {
         let int = |number: Option<i64>| number.map(ArgValue::Int);
         let text = |text: &Option<String>| text.as_deref().map(ArgValue::text);

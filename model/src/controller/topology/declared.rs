@@ -1,9 +1,9 @@
 //! Keeps the arguments of queues and exchanges, and the definitions of policies, exactly as clients sent them.
 //!
-//! The types of storage level 1 (`storage.version`) cannot gain a stored field, so their encoding skips the field
-//! `declared`. From level 3 on, separate command variants carry the value, and a snapshot stores it in [`Declared`].
+//! The original binary encoding of queues, exchanges and policies has no room for these values. From storage level 3
+//! (`storage.version`) on, they are therefore stored beside the object, both in Raft log entries and in snapshots.
 //!
-//! Invariant: a repeated declaration may differ in the arguments that have no effect.
+//! Invariant: declaring an existing queue or exchange with different unknown arguments succeeds.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::{ExchangeSpec, NewQueue, NewStream, Policy, QueueSpec, Topology, TopologyChange, VhostSnapshot};
 use crate::exchange::Args;
 
-/// The declared arguments of the whole topology, by virtual host.
+/// The original arguments of all queues and exchanges and the definitions of all policies, by virtual host, as the
+/// controller's Raft snapshot stores them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Declared(BTreeMap<String, OfVhost>);
 
@@ -36,8 +37,8 @@ impl Declared {
         Self(all)
     }
 
-    /// Restores the field `declared`, which the encoding skips, in the queues, exchanges and policies that were decoded
-    /// from a snapshot.
+    /// Copies the original client arguments back into the queues, exchanges and policies that were decoded from a
+    /// snapshot, which stores those arguments separately.
     pub(in crate::controller) fn fill(&self, vhosts: &mut [VhostSnapshot]) {
         for vhost in vhosts {
             let Some(kept) = self.0.get(&vhost.name) else { continue };
@@ -55,8 +56,8 @@ impl Declared {
 }
 
 impl TopologyChange {
-    /// Converts the change to its variant of storage level 3 (`storage.version`), whose encoding includes the declared
-    /// arguments.
+    /// Converts a queue declaration, an exchange declaration or a policy to the command that also stores the client's
+    /// original arguments. That command requires storage level 3 (`storage.version`).
     #[must_use]
     pub fn at_level3(self) -> Self {
         match self {
@@ -76,7 +77,6 @@ impl TopologyChange {
         }
     }
 
-    /// The queue or stream that this change declares.
     pub fn new_queue(&self) -> Option<&NewQueue> {
         match self {
             Self::DeclareQueue(new)
@@ -87,8 +87,8 @@ impl TopologyChange {
         }
     }
 
-    /// Converts a declaration to the variant that is rejected if the queue would use an existing topic. That variant
-    /// needs no permissions on topics. Returns `None` if the change has no such variant, or already is one.
+    /// Converts a queue or stream declaration so that it fails instead of adopting an existing Kafka topic of the same
+    /// name. The client then needs no permissions on topics. Returns `None` if there is nothing to convert.
     pub fn apart(&self) -> Option<Self> {
         match self {
             Self::DeclareQueueAs(new, declared) => Some(Self::DeclareQueueApart(new.clone(), declared.clone())),
@@ -99,8 +99,8 @@ impl TopologyChange {
         }
     }
 
-    /// Converts the change to the variant for storage level 4 (`storage.version`), at which a policy's delivery limit
-    /// does not apply to classic queues.
+    /// Converts a metadata change to the command for storage level 4 (`storage.version`). From that level on, a new
+    /// policy's `delivery-limit` does not apply to classic queues.
     #[must_use]
     pub fn at_level4(self) -> Self {
         match self.at_level3() {
@@ -111,8 +111,8 @@ impl TopologyChange {
         }
     }
 
-    /// Converts the change to the variant for storage level 6 (`storage.version`), at which a virtual host can have
-    /// more policies.
+    /// Converts a metadata change to the command for storage level 6 (`storage.version`). From that level on, a virtual
+    /// host can have 5,000 policies instead of 100.
     #[must_use]
     pub fn at_level6(self) -> Self {
         match self.at_level3() {
@@ -125,8 +125,8 @@ impl TopologyChange {
 }
 
 impl QueueSpec {
-    /// The arguments as declared. For a queue declared below storage level 3 (`storage.version`), only those that have
-    /// an effect are known.
+    /// The queue's `x-` arguments as the client sent them. Unknown arguments are missing if the queue was declared
+    /// below storage level 3 (`storage.version`), which does not store them.
     pub fn as_declared(&self) -> Args {
         let known = || self.arguments.named().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         self.declared.clone().unwrap_or_else(known)
@@ -134,16 +134,16 @@ impl QueueSpec {
 }
 
 impl ExchangeSpec {
-    /// The arguments as declared. For an exchange declared below storage level 3 (`storage.version`), only those with
-    /// an effect are known.
+    /// The exchange's arguments as the client sent them. Unknown arguments are missing if the exchange was declared
+    /// below storage level 3 (`storage.version`), which does not store them.
     pub fn as_declared(&self) -> Args {
         self.declared.clone().unwrap_or_else(|| self.named())
     }
 }
 
 impl Policy {
-    /// The definition as it was set. For a policy set below storage level 3 (`storage.version`), only the keys with an
-    /// effect are known.
+    /// The policy's keys and values as the client sent them. Ignored keys such as `ha-mode` are missing if the policy
+    /// was set below storage level 3 (`storage.version`), which does not store them.
     pub fn as_declared(&self) -> Args {
         self.declared.clone().unwrap_or_else(|| self.definition.definition())
     }

@@ -1,4 +1,5 @@
-//! The errors of topology changes. Their texts follow RabbitMQ's, because the tests of client libraries match them.
+//! The errors for requests that declare, bind or delete queues, exchanges, policies and virtual hosts. Their texts
+//! follow RabbitMQ's, because the tests of client libraries match them.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,36 +22,37 @@ impl std::fmt::Display for EntityKind {
     }
 }
 
-/// A rejection, with its AMQP reply code in parentheses.
+/// Why a change to a queue, exchange, binding, policy or virtual host is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TopologyError {
-    /// The named resource does not exist (404; 530 for a virtual host).
+    /// The queue, exchange or policy does not exist (AMQP reply code 404), or the virtual host does not (530).
     #[error("{}", not_found(*kind, name, vhost))]
     NotFound { kind: EntityKind, name: String, vhost: String },
-    /// The declaration differs from the existing one (406).
+    /// A queue or an exchange was declared again with different settings (AMQP reply code 406).
     #[error("inequivalent arg {what}: received {wants} but current is {has}")]
     NotEqual {
-        /// The argument and its resource, such as `'durable' for queue 'q' in vhost '/'`.
+        /// The setting that differs and its queue or exchange, such as `'durable' for queue 'q' in vhost '/'`.
         what: String,
         has: String,
         wants: String,
     },
-    /// The resource is in use (406).
+    /// A deletion with `if-unused` failed, for example because the exchange still has bindings (AMQP reply code 406).
     #[error("{kind} '{name}' in vhost '{vhost}' in use")]
     InUse { kind: EntityKind, name: String, vhost: String },
-    /// The queue is exclusive to another connection (405).
+    /// The queue is exclusive to another connection (AMQP reply code 405).
     #[error("cannot obtain exclusive access to locked queue '{name}' in vhost '{vhost}'")]
     Locked { name: String, vhost: String },
-    /// The operation is forbidden for every client (403).
+    /// No client may do this, whatever its permissions: for example, delete `amq.direct` (AMQP reply code 403).
     #[error("{0}")]
     AccessRefused(String),
-    /// An argument is invalid, or conflicts with the existing topology (406).
+    /// An argument is invalid, such as a negative TTL, or conflicts with an existing object (AMQP reply code 406).
     #[error("{0}")]
     Precondition(String),
-    /// Flotilla does not implement the requested feature (540).
+    /// Flotilla does not implement the requested feature (AMQP reply code 540).
     #[error("{0}")]
     NotImplemented(String),
-    /// A limit of the cluster is reached, or too few of its nodes are available (506).
+    /// A limit is reached, such as the maximum number of exchanges, or too few nodes are available for a new queue's
+    /// replicas (AMQP reply code 506).
     #[error("{0}")]
     Limit(String),
 }

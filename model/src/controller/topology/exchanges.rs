@@ -63,12 +63,12 @@ impl ExchangeSpec {
         Ok(ExchangeSpec { kind, delayed, hash_on, alternate, declared: Some(args.clone()), ..ExchangeSpec::default() })
     }
 
-    /// The type's name, as clients declare it.
+    /// The exchange type as clients declare it, such as `topic` or `x-delayed-message`.
     pub fn type_name(&self) -> &'static str {
         if self.delayed { DELAYED } else { self.kind.name() }
     }
 
-    /// The arguments that have an effect, in the form in which clients send them.
+    /// Converts the exchange's settings back to arguments of `exchange.declare`, such as `alternate-exchange`.
     pub fn named(&self) -> Args {
         let hash = match &self.hash_on {
             HashOn::Key => None,
@@ -121,8 +121,8 @@ impl Vhost {
         self.bindings.insert(binding.destination.clone(), binding)
     }
 
-    /// Removes a binding, and its source if that is an auto-delete exchange without other bindings. Returns whether the
-    /// binding existed.
+    /// Removes a binding, and returns whether it existed. An auto-delete exchange that loses its last binding is
+    /// removed too.
     pub(super) fn unbind(&mut self, binding: &Binding) -> bool {
         if !self.has_binding(binding) {
             return false;
@@ -133,7 +133,8 @@ impl Vhost {
         true
     }
 
-    /// Removes an existing binding. Returns its source if that is an auto-delete exchange with no binding left.
+    /// Removes an existing binding. If that leaves an auto-delete exchange without bindings, returns the exchange for
+    /// the caller to delete.
     fn remove_binding(&mut self, binding: &Binding) -> Option<Destination> {
         let source = Arc::make_mut(self.exchanges.get_mut(binding.source.as_str())?);
         let in_both = source.bindings.remove(binding) && self.bindings.remove(&binding.destination, binding);

@@ -1,4 +1,5 @@
-//! The kinds of log. The protocol and the command that created a log determine its kind, which never changes.
+//! Tells whether a log is a Kafka topic, a queue, a stream of RabbitMQ, Redis or NATS, or a key-value store. This
+//! *kind* depends on how the log was created, and never changes.
 
 use std::fmt;
 
@@ -30,11 +31,11 @@ impl LogKind {
         Self::RedisStrings,
     ];
 
-    /// The config under which Kafka's DescribeConfigs reports a topic's kind, if the request asks for this config
-    /// alone.
+    /// A topic config whose value says what the topic stores, such as `queue` or `redis_stream`. Kafka's
+    /// DescribeConfigs returns it only if the request asks for no other config.
     pub const CONFIG: &str = "flotilla.log.kind";
 
-    /// The name of the kind in JSON and in labels of metrics.
+    /// The name for this kind of log in JSON and in metric labels, such as `redis_stream`.
     pub fn key(self) -> &'static str {
         match self {
             Self::Topic => "topic",
@@ -55,7 +56,7 @@ impl LogKind {
         }
     }
 
-    /// The kind of the stream that a NATS client creates under this name.
+    /// Classifies a NATS stream by its name: a key-value bucket if it begins with `KV_`, or else an ordinary stream.
     pub fn of_nats(name: &str) -> Self {
         if name.starts_with(BUCKET_PREFIX) { Self::Bucket } else { Self::JetStream }
     }
@@ -94,7 +95,7 @@ impl Queue {
 }
 
 impl Image {
-    /// The kind of log that a topic holds.
+    /// Whether `topic` is a plain Kafka topic, or stores a queue, a stream or key-value data for another protocol.
     pub fn kind_of(&self, topic: &Topic) -> LogKind {
         self.queue_of_topic(topic.id).map_or(LogKind::Topic, |queue| queue.kind())
     }

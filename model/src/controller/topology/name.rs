@@ -6,7 +6,7 @@ use crate::controller::topics::check_topic_name;
 use crate::exchange::spread_hash;
 use crate::limits;
 
-/// How many characters of a queue's name appear in a derived topic name.
+/// When a topic name is generated for a queue, it includes at most this many characters of the queue's name.
 const SHOWN: usize = 128;
 
 pub(super) fn check_name(name: &str) -> Result<(), TopologyError> {
@@ -25,19 +25,20 @@ pub(super) fn check_reserved(kind: EntityKind, name: &str, vhost: &str) -> Resul
     Ok(())
 }
 
-/// Whether the queue's topic can have the same name as the queue.
+/// Whether the topic that stores a queue's messages can have the queue's name. The queue must be in the default virtual
+/// host, and its name must be a valid Kafka topic name that is not internal.
 pub fn is_topic_name(vhost: &str, queue: &str) -> bool {
     vhost == DEFAULT_VHOST && check_topic_name(queue).is_ok() && !is_internal(queue)
 }
 
-/// The name that the topic of a new queue gets, unless another topic's name collides with it.
+/// The preferred name for the topic that stores a new queue's messages: the queue's own name if possible, or else a
+/// generated one of the form `queue-NAME-HASH`.
 pub fn topic_name(vhost: &str, queue: &str) -> String {
     if is_topic_name(vhost, queue) { queue.to_owned() } else { derived_topic_name(vhost, queue) }
 }
 
-/// The topic name for a queue whose own name cannot be used: `queue-`, the queue's name with `-` for each character
-/// that is not alphanumeric, and a hash of virtual host and name in 16 hex digits. It has neither `.` nor `_`, so it
-/// collides with no other topic name.
+/// Generates a topic name for a queue whose name cannot be used as one: `shop:orders` gets `queue-shop-orders-` and a
+/// hash of the virtual host and the name. The result has no `.` or `_`, which Kafka treats as colliding characters.
 pub(super) fn derived_topic_name(vhost: &str, queue: &str) -> String {
     let legal = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let shown: String = queue.chars().take(SHOWN).map(legal).collect();

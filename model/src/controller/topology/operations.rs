@@ -1,9 +1,8 @@
 //! The table that says which operations are allowed on which kind of log.
 //!
-//! All protocols share the same logs, so a client of one protocol could damage data that another protocol manages. The
-//! table lists only the operations whose result depends on the kind. Every protocol can read and append to every kind.
-//! Kafka's requests other than transactions, and an operator's deletion, also work on every kind. An operation that
-//! needs a queue's cursor fails on a stream, which has none. No client can name the log of Redis strings.
+//! All protocols share the same logs, so a client of one protocol could damage data that another protocol manages. For
+//! example, Redis's DEL may delete a Redis stream, but not a Kafka topic or a queue. The table omits what works on
+//! every kind: reading, appending, Kafka's requests other than transactions, and deletion by an operator.
 
 use std::fmt;
 
@@ -12,11 +11,11 @@ use crate::controller::{Image, Topic};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogOperation {
-    /// The stream controls its topic: message ids follow the leader's clock, and the stream's limits replace the
-    /// topic's default retention.
+    /// A stream overrides the settings of the topic that stores it: message ids follow the leader's clock, and the
+    /// stream's own limits replace Kafka's default retention.
     GovernTopic,
-    /// AddPartitionsToTxn, and Produce with a transactional batch. A stream that controls its topic assigns ids and
-    /// enforces its limits when it appends, so a record that is later aborted could evict a confirmed one.
+    /// Writing to the log in a Kafka transaction. Most streams forbid this, because they enforce their size limits at
+    /// each append, so a record that is later aborted could evict a confirmed one.
     KafkaTransaction,
     /// Trimming the log with Redis's XTRIM, XDEL, or XADD with MAXLEN or MINID.
     RedisTrim,
@@ -28,32 +27,35 @@ pub enum LogOperation {
     RedisExpire,
     /// Deleting the log with Redis's FLUSHALL or FLUSHDB.
     RedisFlush,
-    /// A Redis command that creates or changes a group whose name belongs to a JetStream consumer or a share group.
+    /// Creating or changing a Redis consumer group under a name that a NATS JetStream consumer or a Kafka share group
+    /// already uses on the same log.
     RedisUseConsumer,
     /// Deleting the log with AMQP's `queue.delete`, or through RabbitMQ's management API.
     AmqpDelete,
-    /// AMQP's `basic.consume` without `x-stream-offset`, by a connection that has declared the log as an ordinary
-    /// queue.
+    /// Consuming with AMQP's `basic.consume` without `x-stream-offset`, after declaring the log as an ordinary queue.
+    /// On a Redis or NATS stream, such a consumer would silently skip the existing messages.
     AmqpConsumeAsQueue,
     /// A NATS request that updates, purges or deletes a stream, or deletes a message.
     NatsChange,
-    /// Applying the log's highest-priority matching policy, if that policy's `apply-to` is `queues`.
+    /// Applying a RabbitMQ policy with `apply-to: queues` to the log. Redis and NATS streams ignore such a policy.
     PolicyForQueues,
-    /// Applying the log's highest-priority matching policy, if that policy's `apply-to` is `all` or the queue's type.
+    /// Applying a RabbitMQ policy whose `apply-to` is `all` or one queue type, such as `streams`, to the log. Redis
+    /// streams obey such a policy, but NATS streams do not.
     PolicyForAll,
 }
 
-/// Whether an operation is allowed on one kind of log: always, never, or under a condition.
+/// Whether an operation, such as Redis's DEL, is allowed on one kind of log, such as a queue: always, never, or under a
+/// condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Yes,
     No,
-    /// The operation is allowed only if the topic was created for the stream. The records of a topic that existed
-    /// before the stream have other consumers too.
+    /// Allowed only if the stream's messages are in a topic that was created for the stream. A Kafka topic that the
+    /// stream adopted may have other consumers, which would lose records.
     OwnTopic,
-    /// The operation is allowed only if the stream uses a topic that existed before the stream.
+    /// Allowed only if the stream adopted an existing Kafka topic instead of creating its own.
     Shared,
-    /// The operation is allowed unless a NATS client has sealed the stream.
+    /// Allowed unless a NATS client has sealed the stream, which makes it read-only.
     Unsealed,
 }
 
@@ -91,7 +93,8 @@ impl LogKind {
     }
 }
 
-/// The error for an operation that the kind of the log forbids. The operation has changed nothing.
+/// The error for an operation that is forbidden on this kind of log, such as Redis's DEL on a NATS key-value bucket.
+/// The operation has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KindRejection {
     kind: LogKind,
@@ -127,7 +130,8 @@ impl fmt::Display for KindRejection {
 impl std::error::Error for KindRejection {}
 
 impl Image {
-    /// Whether the operation takes effect on the log of this queue or stream.
+    /// Whether `operation` is allowed on this queue or stream. For example, Redis's XTRIM is allowed on a Redis stream,
+    /// but not on an AMQP queue.
     pub fn allows(&self, queue: &Queue, operation: LogOperation) -> bool {
         match queue.kind().rule(operation) {
             Rule::Yes => true,
@@ -138,7 +142,8 @@ impl Image {
         }
     }
 
-    /// Like [`Self::allows`], but returns an error for the client that requested the operation.
+    /// Checks that an operation, such as Redis's XTRIM, is allowed on this queue or stream. The error tells the client
+    /// why it is not.
     ///
     /// # Errors
     /// The kind of the log forbids the operation.
@@ -149,8 +154,8 @@ impl Image {
         Err(KindRejection { kind: queue.kind(), name: queue.name.clone(), operation })
     }
 
-    /// Checks that a transaction may write to a topic. The result holds for the topic's whole life, because a stream
-    /// controls only a topic that is created and deleted together with it.
+    /// Checks that a Kafka transaction may write to a topic, which is forbidden if the topic was created to store a
+    /// stream. The result never changes, because such a topic is also deleted with its stream.
     ///
     /// # Errors
     /// The topic was created for a stream.
@@ -160,7 +165,8 @@ impl Image {
 }
 
 impl Policy {
-    /// Whether the policy takes effect on a log of this kind, given that it is the highest-priority match for the log.
+    /// Whether a matching RabbitMQ policy has any effect on this kind of log. For example, NATS streams and plain Kafka
+    /// topics ignore all policies.
     pub fn reaches(&self, kind: LogKind) -> bool {
         let is_for_queues = self.applies_to == AppliesTo::Queues;
         kind.rule(if is_for_queues { LogOperation::PolicyForQueues } else { LogOperation::PolicyForAll }) == Rule::Yes

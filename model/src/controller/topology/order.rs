@@ -1,5 +1,6 @@
-//! The queue argument `x-ordered-by`, which makes a queue deliver the messages of each key in order. The proposer
-//! validates the argument, and the queue's leader enforces it. The controller's state machine never reads it.
+//! The queue argument `x-ordered-by`, which makes a queue deliver messages with the same key, such as the same routing
+//! key, one at a time and in order. The node that receives the declaration validates the argument, and the queue's Raft
+//! leader enforces it.
 
 use super::arguments::refused;
 use super::error::quoted;
@@ -12,8 +13,8 @@ use crate::stream::OrderedBy;
 const ORDERED_BY: &str = "x-ordered-by";
 
 impl QueueSpec {
-    /// The key by which the queue orders its messages. Returns `None` if the argument is absent or invalid; an older
-    /// release may have stored an invalid value.
+    /// Parses `x-ordered-by`, such as `routing-key` or `header:account`: messages that agree in this value are
+    /// delivered in order. Returns `None` if the argument is absent, or if an older release stored an invalid value.
     pub fn ordered_by(&self) -> Option<OrderedBy> {
         self.order(self.order_argument()?).ok()
     }
@@ -49,7 +50,8 @@ impl Queue {
 }
 
 impl Image {
-    /// Checks the order that a declaration asks for. A queue may always be declared again with the value that it has.
+    /// Validates the `x-ordered-by` argument of a queue declaration. An existing queue may always be declared again
+    /// with its stored value, even an invalid one.
     ///
     /// # Errors
     /// The value is wrong or does not fit the other arguments, or the cluster is below storage level 4
@@ -61,7 +63,7 @@ impl Image {
             return Ok(());
         }
         vhost.metadata.typed(new.spec.clone()).order(value)?;
-        // A leader that runs an older release would ignore the order.
+        // Require that all nodes are upgraded, because a queue leader on an older release ignores `x-ordered-by`.
         self.require(Level::V4).map_err(|too_low| refused(ORDERED_BY, too_low))
     }
 }

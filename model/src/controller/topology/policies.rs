@@ -1,8 +1,8 @@
 //! RabbitMQ's policies, which set arguments for all queues and exchanges of a virtual host whose names match a pattern.
 //!
-//! The state machine only stores a policy, and never matches its pattern. Releases can contain different versions of
-//! the regular expression library, so their replicas could otherwise diverge. The nodes match patterns when they read
-//! the image. A changed policy can thus affect any queue, and makes every node scan all its partitions again.
+//! The controller's Raft state machine stores a policy but never matches its pattern, because nodes with different
+//! versions of the regular expression library could diverge. Each node matches patterns when it reads the metadata, and
+//! checks all its partitions again whenever a policy changes.
 //!
 //! Invariant: a policy sets only the arguments that can change while a queue exists.
 
@@ -23,8 +23,8 @@ const FIXED: [&str; 4] = ["max-priority", "ordered-by", "single-active-consumer"
 /// The only policy key that applies to exchanges.
 const ALTERNATE: &str = "alternate-exchange";
 
-/// RabbitMQ's keys for placing and storing replicas. Ignoring them loses no message, so they are accepted and have no
-/// effect. The exception is `max-age`, which applies to streams.
+/// RabbitMQ policy keys, such as `ha-mode`, that Flotilla accepts but ignores for queues, because ignoring them loses
+/// no message. Of these, only `max-age` has an effect, on streams.
 const WITHOUT_EFFECT: [&str; 24] = [
     "cancel-on-ha-failover",
     "consumer-disconnected-timeout",
@@ -52,7 +52,8 @@ const WITHOUT_EFFECT: [&str; 24] = [
     "target-group-size",
 ];
 
-/// What a policy applies to. Add new variants only at the end, because the stored format uses a variant's position.
+/// A policy's `apply-to` value, such as all queues, only quorum queues, or exchanges. Add new variants only at the end,
+/// because the stored format uses a variant's position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppliesTo {
     /// The policy applies to queues and exchanges.
@@ -88,7 +89,7 @@ impl AppliesTo {
         })
     }
 
-    /// The `apply-to` value in RabbitMQ.
+    /// The spelling of this `apply-to` value in RabbitMQ's API, such as `quorum_queues`.
     pub fn name(self) -> &'static str {
         Self::ALL.into_iter().find(|(_, known)| *known == self).map_or("", |(name, _)| name)
     }
@@ -96,20 +97,20 @@ impl AppliesTo {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// The regular expression that a queue's name has to match somewhere.
+    /// The regular expression that selects queues and exchanges by name. It may match any part of the name.
     pub pattern: String,
     pub applies_to: AppliesTo,
     /// Of the matching policies, the one with the highest priority applies. In a tie the first by name wins.
     pub priority: i32,
     pub definition: Arguments,
-    /// The definition as it was set, including keys without effect. `None` if the policy was set below storage level 3
-    /// (`storage.version`).
+    /// The policy's keys and values as the client sent them, including ignored keys such as `ha-mode`. `None` if the
+    /// policy was set below storage level 3 (`storage.version`).
     #[serde(skip)]
     pub declared: Option<Args>,
 }
 
 impl Policy {
-    /// Whether the policy applies to a queue of this kind, provided that the queue's name matches.
+    /// Whether the policy covers the queue's type: classic, quorum or stream. The caller matches the name pattern.
     pub fn takes(&self, spec: &QueueSpec) -> bool {
         if spec.stream.is_some() && !self.suits_streams() {
             return false;
@@ -148,7 +149,7 @@ impl Policy {
 }
 
 impl Arguments {
-    /// Parses the definition of a policy, whose keys are queue arguments without the prefix `x-`.
+    /// Parses the definition of a policy, whose keys are queue arguments without the prefix `x-`, such as `max-length`.
     ///
     /// # Errors
     /// A value is invalid, a key is unknown (as in RabbitMQ), or a key cannot change while a queue exists.
@@ -175,14 +176,14 @@ impl Arguments {
         Ok(read)
     }
 
-    /// The arguments that are set, in the form of a policy definition.
+    /// Converts queue arguments to the keys and values of a policy, so that `x-max-length` becomes `max-length`.
     pub fn definition(&self) -> Args {
         let named = self.named().into_iter();
         named.map(|(name, value)| (name.strip_prefix("x-").unwrap_or(name).to_owned(), value)).collect()
     }
 
-    /// Merges these arguments with a policy's. The lower limit wins, as in RabbitMQ; otherwise the queue's own value
-    /// wins.
+    /// Merges a queue's own arguments with those of its policy. If both set a limit such as `max-length`, the lower one
+    /// wins, as in RabbitMQ. For other settings, the queue's own value wins.
     #[must_use]
     pub fn with(&self, policy: &Arguments) -> Arguments {
         let own = self.clone();
@@ -198,7 +199,7 @@ impl Arguments {
             single_active_consumer: own.single_active_consumer,
             queue_type: own.queue_type,
             delivery_limit: match (own.delivery_limit, policy.delivery_limit) {
-                // A negative value means no limit, so any limit wins over it.
+                // A negative `delivery-limit` means unlimited, so prefer the other value, which is the larger number.
                 (Some(one), Some(other)) if one < 0 || other < 0 => Some(one.max(other)),
                 (one, other) => lower(one, other),
             },
@@ -246,13 +247,14 @@ pub(super) fn set_policy(
     known.policies.insert(Arc::from(name), Arc::new(policy));
     set_spares_classic(image, vhost, name, false);
 
-    // The state machine does not match patterns, so it cannot tell which queues the policy affects.
+    // Mark all partitions as changed. The controller never evaluates a policy's name pattern, so it cannot tell which
+    // queues the policy affects.
     image.record_change_of_all();
     Ok(true)
 }
 
-/// Sets a policy whose delivery limit does not apply to classic queues. An existing policy that is set again unchanged
-/// keeps its behavior, so that importing the same definitions does not lift a limit.
+/// Sets a policy whose `delivery-limit` does not apply to classic queues. An unchanged older policy that does limit
+/// classic queues continues to do so, so that importing the same definitions again does not lift the limit.
 pub(super) fn set_policy_sparing_classic(
     image: &mut Image,
     vhost: &str,

@@ -22,12 +22,12 @@ use crate::exchange::{Args, Destination};
 use crate::ids::{NodeId, TopicId};
 use crate::{check, limits};
 
-/// The highest priority of RabbitMQ's quorum queues, and the priority of a message that specifies none.
+/// As in RabbitMQ, a quorum queue has message priorities up to 31, and a message without a priority gets 4.
 const QUORUM_PRIORITY_MAX: u8 = 31;
 const QUORUM_PRIORITY_DEFAULT: u8 = 4;
 
 impl QueueSpec {
-    /// Reads the arguments of `queue.declare`. The caller sets the flags.
+    /// Parses the `x-` arguments of `queue.declare`. The caller sets `durable`, `exclusive` and `auto_delete`.
     ///
     /// # Errors
     /// As [`super::Arguments::parse`].
@@ -35,7 +35,7 @@ impl QueueSpec {
         Ok(Self { arguments: super::Arguments::parse(&args)?, declared: Some(args), ..Self::default() })
     }
 
-    /// The highest effective priority, to which higher ones are capped; `None` if the queue ignores priorities.
+    /// The queue's highest message priority, to which higher ones are lowered. `None` if the queue ignores priorities.
     pub fn priority_max(&self) -> Option<u8> {
         if self.has_quorum_priorities() { Some(QUORUM_PRIORITY_MAX) } else { self.arguments.max_priority }
     }
@@ -45,9 +45,9 @@ impl QueueSpec {
         if self.has_quorum_priorities() { QUORUM_PRIORITY_DEFAULT } else { 0 }
     }
 
-    /// Whether the queue has the implicit priorities of a quorum queue. A queue declared below storage level 3
-    /// (`storage.version`) does not, because its log does not record priorities. Neither does a queue that is ordered
-    /// by key.
+    /// Whether the queue honors message priorities without `x-max-priority`, as RabbitMQ's quorum queues do. A quorum
+    /// queue does not if it has `x-ordered-by`, or if it was declared below storage level 3 (`storage.version`),
+    /// because its log then records no priorities.
     fn has_quorum_priorities(&self) -> bool {
         let is_quorum = self.arguments.queue_type.as_deref() == Some("quorum");
         is_quorum && self.arguments.max_priority.is_none() && self.declared.is_some() && self.ordered_by().is_none()
@@ -71,8 +71,8 @@ impl QueueSpec {
         let has = self.arguments.named();
         let wants = wanted.arguments.named();
         let differs = |arg: &&&'static str| match (has.get(*arg), wants.get(*arg)) {
-            // A queue type that only one of the two declarations names is no conflict. Definitions exported from
-            // RabbitMQ include the type, but applications often omit it.
+            // When a queue is declared again, `x-queue-type` conflicts only if both declarations set it. Definitions
+            // exported from RabbitMQ include the type, but applications often omit it.
             (None, _) | (_, None) if **arg == "x-queue-type" => false,
             (has, wants) => has != wants,
         };
@@ -107,7 +107,8 @@ impl Vhost {
 }
 
 impl Image {
-    /// Whether declaring this queue would create it on an existing topic.
+    /// Whether declaring this queue would make it adopt an existing Kafka topic of the same name, whose records would
+    /// become the queue's messages.
     pub fn would_take_topic(&self, vhost: &str, queue: &str) -> bool {
         let is_new = self.topology.vhost(vhost).is_some_and(|known| known.queue(queue).is_none());
         is_new && is_topic_name(vhost, queue) && self.topic(queue).is_some()
@@ -168,7 +169,8 @@ fn put_queue(image: &mut Image, queue: Queue) {
     }
 }
 
-/// Finds or creates the topic for a new queue. Returns whether the topic was created, and the topic.
+/// Finds the Kafka topic of the same name that a new queue adopts, or else creates a topic to store the queue's
+/// messages. The returned flag is true if the topic was created.
 fn topic_for(
     image: &mut Image,
     vhost: &str,
@@ -182,7 +184,8 @@ fn topic_for(
         return check_topic(image, topic).map(|()| (false, topic.clone()));
     }
     match make_topic(image, topic_name(vhost, queue), id, spec, terms) {
-        // Topic names that differ only in '.' and '_' collide, but such queue names must both work.
+        // Kafka forbids having both the topics `a.b` and `a_b`, but both are valid queue names. Store the second such
+        // queue in a topic with a generated name.
         Err(error) if own && error.code == Code::InvalidTopic => {
             make_topic(image, derived_topic_name(vhost, queue), id, spec, terms)
         }
@@ -192,7 +195,7 @@ fn topic_for(
     .map_err(|error| TopologyError::Limit(format!("queue '{queue}' in vhost '{vhost}': {error}")))
 }
 
-/// Checks that an existing topic can hold a queue.
+/// Checks that a new queue can adopt an existing topic: it must have one partition, and belong to no other queue.
 fn check_topic(image: &Image, topic: &Topic) -> Result<(), TopologyError> {
     let name = &topic.name;
     if topic.partitions.len() != 1 {
@@ -206,8 +209,8 @@ fn check_topic(image: &Image, topic: &Topic) -> Result<(), TopologyError> {
     }
 }
 
-/// Creates the topic of a queue. An exclusive queue is deleted with its connection, so it gets a single replica on the
-/// connection's node, unless that node is unregistered or decommissioned.
+/// Creates the topic that stores a queue's messages. An exclusive queue is deleted with its connection, so it gets a
+/// single replica on the connection's node, unless that node is unregistered or decommissioned.
 fn make_topic(
     image: &mut Image,
     name: String,
@@ -230,8 +233,8 @@ fn make_topic(
     image.topic_by_id(id).cloned().ok_or_else(lost)
 }
 
-/// Deletes a queue, and its topic if that was created for the queue. If `topic` is given, the queue must have this
-/// topic, which protects a newer queue with the same name.
+/// Deletes a queue and the topic that stores its messages, unless that topic existed before the queue. If `topic` is
+/// given, only a queue stored in that topic is deleted, so a late request spares a newer queue with the same name.
 pub(super) fn delete_queue(
     image: &mut Image,
     vhost: &str,
@@ -250,7 +253,7 @@ pub(super) fn delete_queue(
     Ok(true)
 }
 
-/// Removes a queue and its bindings, but not its topic.
+/// Removes a queue and its bindings from the metadata, but keeps the topic that stores the queue's messages.
 fn forget_queue(image: &mut Image, queue: &Queue) {
     image.record_change(queue.partition_group);
     streams::note_stream(image, queue, false);
@@ -261,7 +264,7 @@ fn forget_queue(image: &mut Image, queue: &Queue) {
     }
 }
 
-/// Removes the queue of a topic that is being deleted.
+/// When a topic is deleted, removes the queue whose messages it stored, if there is one.
 pub(in crate::controller) fn forget_queue_of(image: &mut Image, topic: TopicId) {
     if let Some(queue) = image.queue_of_topic(topic).cloned() {
         forget_queue(image, &queue);
@@ -269,7 +272,8 @@ pub(in crate::controller) fn forget_queue_of(image: &mut Image, topic: TopicId) 
     }
 }
 
-/// Deletes the exclusive queues of the connections on `node`, except those of the process with the boot id `but`.
+/// Deletes the exclusive queues that clients of `node` declared, except those from the run of the node whose boot id is
+/// `but`. A restarted node uses this to remove the queues of its lost connections.
 pub(super) fn delete_exclusive_queues(
     image: &mut Image,
     vhost: &str,
@@ -278,7 +282,8 @@ pub(super) fn delete_exclusive_queues(
 ) -> Result<bool, TopologyError> {
     let known = image.topology.vhost(vhost).ok_or_else(|| TopologyError::none(EntityKind::Vhost, vhost, vhost))?;
     let ended = known.exclusive.sets().iter().filter(|((owner, boot), _)| *owner == node && but != Some(*boot));
-    // Delete in the order of the names. The image stores the order of deletions, so all releases must use the same one.
+    // Delete the queues in name order. The replicated metadata records the order of deletions, so replicas that used
+    // different orders would diverge.
     let gone: BTreeSet<String> = ended.flat_map(|(_, names)| names).cloned().collect();
     for name in &gone {
         delete_queue(image, vhost, name, None)?;

@@ -1,11 +1,13 @@
-//! RabbitMQ 4.3's delayed retry, for queues whose arguments or policy set `x-delayed-retry-type`. The delay grows
-//! linearly with the failures. Without a type, the queue uses `Backoff`, which doubles the delay.
+//! RabbitMQ 4.3's delayed retry: if a queue or its policy sets `x-delayed-retry-type`, a requeued message waits before
+//! its redelivery, and the delay grows linearly with each failure. A queue that sets only `x-delayed-retry-min` doubles
+//! the delay instead, which is not handled here.
 
 use super::arguments::{RETRY_TYPES, Requeue};
 use super::{Policy, QueueSpec};
 use crate::exchange::{ArgValue, Args};
 
-/// Which requeued messages wait, and for how long.
+/// A queue's settings for delayed redelivery: whether a `basic.nack`, a `basic.reject` or both delay the message, and
+/// the shortest and longest delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TypedRetry {
     delayed: &'static [Requeue],
@@ -14,8 +16,8 @@ pub struct TypedRetry {
 }
 
 impl TypedRetry {
-    /// The retry settings of a queue, or `None` if neither the queue nor the policy sets a type. The policy's type
-    /// takes precedence. If both set a delay, the lower one applies.
+    /// Reads a queue's settings for delayed redelivery, or returns `None` if neither the queue nor its policy sets
+    /// `delayed-retry-type`. The policy's type takes precedence. If both set a delay, the lower one applies.
     pub fn of(queue: &QueueSpec, policy: Option<&Policy>) -> Option<Self> {
         let by_policy = policy.and_then(|policy| policy.declared.as_ref()?.get("delayed-retry-type"));
         let named = by_policy.or_else(|| queue.declared.as_ref()?.get("x-delayed-retry-type"))?.as_text()?;
@@ -27,7 +29,8 @@ impl TypedRetry {
         Some(Self { delayed, min_ms, max_ms: lower("delayed-retry-max").unwrap_or(min_ms) })
     }
 
-    /// The delay in ms of a message that had failed `failures` times before this delivery.
+    /// How many milliseconds a requeued message waits before its redelivery: the minimum delay times its number of
+    /// failures including this one, up to the maximum delay.
     pub fn delay_ms(self, requeue: Requeue, failures: u32) -> i64 {
         if !self.delayed.contains(&requeue) {
             return 0;

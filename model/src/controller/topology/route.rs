@@ -7,7 +7,7 @@ use super::{Exchange, Queue, Vhost};
 use crate::exchange::{Destination, Routed};
 use crate::planted::{self, Bug};
 
-/// Where a message goes.
+/// The queues that a published message reaches through the bindings of its exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
     /// The queues that get the message at once, without duplicates and ordered by name.
@@ -17,7 +17,7 @@ pub struct Route {
     pub late: Vec<Arc<Queue>>,
 }
 
-/// There is no exchange of that name.
+/// A message was published to an exchange that does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no such exchange")]
 pub struct NoExchange;
@@ -74,8 +74,9 @@ impl Vhost {
         Ok(route)
     }
 
-    /// The queues that a message with this routing key could reach, or that any message could reach if `key` is `None`.
-    /// An alternate exchange always counts, because the bindings that keep messages from it can be removed.
+    /// The queues that a message published to `exchange` with the routing key `key` could reach; `None` means any key.
+    /// Includes the queues behind an alternate exchange, which would get the message if the matching bindings were
+    /// removed.
     pub fn reach(
         &self,
         exchange: &str,

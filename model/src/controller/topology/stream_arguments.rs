@@ -1,5 +1,5 @@
-//! The arguments and policies that apply to a stream, and the retention limits that they set, as in RabbitMQ. Only
-//! proposers and retention use these rules; the controller's state machine never does.
+//! Decides which arguments and policies a RabbitMQ stream accepts, and reads its retention limits from `x-max-age` and
+//! `x-max-length-bytes`. These rules run outside the controller's Raft state machine.
 
 use super::{Arguments, NewQueue, Policy, Queue, TopologyError};
 use crate::exchange::{ArgValue, Args};
@@ -9,7 +9,7 @@ const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
 const AGE_UNITS: [(char, i64); 6] =
     [('Y', 365 * DAY_MS), ('M', 30 * DAY_MS), ('D', DAY_MS), ('h', 3_600_000), ('m', 60_000), ('s', 1_000)];
 
-/// A policy with one of these keys, or with a key that begins like one of `QUEUE_PREFIXES`, is meant for queues.
+/// Policy keys that make sense only for queues, such as `message-ttl`. A policy that has one never applies to a stream.
 const QUEUE_KEYS: [&str; 11] = [
     "consumer-timeout",
     "dedup-window",
@@ -25,14 +25,14 @@ const QUEUE_KEYS: [&str; 11] = [
 ];
 const QUEUE_PREFIXES: [&str; 4] = ["dead-letter-", "delayed-retry-", "ha-", "max-in-memory-"];
 
-/// The retention limits of a stream. `None` means no limit.
+/// The age and the total size beyond which a stream's oldest messages are deleted. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetentionArguments {
     pub age_ms: Option<i64>,
     pub bytes: Option<i64>,
 }
 
-/// Reads an age such as `7D`, in ms.
+/// Converts a value of `x-max-age`, such as `7D` or `12h`, to milliseconds.
 ///
 /// # Errors
 /// The value is not a positive number with a unit.
@@ -47,12 +47,12 @@ pub fn age_ms(name: &str, value: &ArgValue) -> Result<i64, TopologyError> {
     })
 }
 
-/// Validates the age in the argument `name`, if that argument is present.
+/// Checks that the argument `name`, if present, is a duration with a unit, such as `7D`.
 pub(super) fn check_age(args: &Args, name: &str) -> Result<(), TopologyError> {
     args.get(name).map_or(Ok(()), |age| age_ms(name, age).map(drop))
 }
 
-/// Rejects the flags and arguments that a stream could not honour.
+/// Rejects a stream declaration with a setting that only a queue supports, such as auto-delete or `x-message-ttl`.
 pub(super) fn check_stream(vhost: &str, new: &NewQueue, declared: &Args) -> Result<(), TopologyError> {
     let refused = |what: String| {
         Err(TopologyError::Precondition(format!("invalid {what} for stream '{}' in vhost '{vhost}'", new.name)))
@@ -76,9 +76,8 @@ pub(super) fn check_stream(vhost: &str, new: &NewQueue, declared: &Args) -> Resu
 }
 
 impl Policy {
-    /// Whether the policy can apply to streams, because it has no key that is meant for queues. A policy for queues may
-    /// limit their size by rejecting or dead-lettering messages, whereas the same limit would make a stream delete
-    /// messages.
+    /// Whether the policy may apply to streams, which requires that it has no queue-only key such as `overflow`.
+    /// Otherwise a size limit that was meant to reject new messages in a queue would delete old ones in a stream.
     pub(super) fn suits_streams(&self) -> bool {
         let is_for_queues =
             |key: &str| QUEUE_KEYS.contains(&key) || QUEUE_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
@@ -87,8 +86,8 @@ impl Policy {
 }
 
 impl Queue {
-    /// The retention limits of a stream. A limit in the policy overrides the stream's argument. An invalid age means no
-    /// limit, because an older release may have stored it without validation.
+    /// The maximum age and size of a stream. A policy's limit overrides the one that the stream was declared with. An
+    /// unparsable age, which an older release may have stored, means no limit.
     pub fn stream_limits(&self, policy: Option<&Policy>) -> RetentionArguments {
         let age = |declared: &Option<Args>, name: &str| Some(age_ms(name, declared.as_ref()?.get(name)?).ok());
         let age_by_policy = policy.and_then(|policy| age(&policy.declared, "max-age"));

@@ -1,8 +1,8 @@
 //! Declares streams. A stream is a queue whose consumers read messages without removing them.
 //!
-//! A stream is stored as a queue, so routing, listing and permissions treat the two alike. The encoding of a queue has
-//! no field that marks a stream, so `Sections::streams` records which queues are streams. The proposer decides whether
-//! a declaration means a stream, with [`StreamCatalog::with_streams`].
+//! A stream is stored as a queue, so routing, listing and permissions treat the two alike. A separate table in the
+//! metadata records which queues are streams. The node that receives a declaration decides whether it means a stream,
+//! before it sends the declaration to the controller.
 //!
 //! Invariant: the queue type `stream` creates a stream only while streams are enabled in the cluster, and never
 //! converts an existing queue.
@@ -23,45 +23,50 @@ use crate::controller::{Image, Topic};
 use crate::exchange::{ArgValue, Args};
 use crate::ids::{PartitionIndex, TopicId};
 
-/// The configs of a topic that is created for a stream: only the stream's own limits delete records, and message ids
-/// follow the leader's clock. They are also the topic's defaults, because Kafka's AlterConfigs erases omitted keys.
+/// The Kafka configs of a topic that is created to store a stream: no time or size retention, so only the stream's own
+/// limits delete records, and timestamps from the leader's clock. They are also the topic's defaults, because Kafka's
+/// AlterConfigs erases omitted keys.
 pub const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("message.timestamp.type", "LogAppendTime"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
 /// The value of `x-queue-type` that declares a stream.
 const TYPE: &str = "stream";
 
-/// Sets whether declaring a new queue of the type `stream` creates a stream or an ordinary queue.
+/// A cluster-wide setting: whether declaring a new queue with `x-queue-type: stream` creates a stream. If it is off,
+/// the declaration creates an ordinary queue, whose messages are removed when they are consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSwitch {
     pub enabled: bool,
 }
 
-/// The protocol or the command that created a stream.
+/// The protocol whose client created a stream: AMQP, Redis or NATS. It decides which clients may trim or delete it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
     Amqp,
     Redis,
-    /// A plain partition that is read as a stream. This value is never stored: see [`Queue::of_partition`].
+    /// A partition of a plain Kafka topic that a consumer of another protocol reads as if it were a stream. This value
+    /// is never stored in the metadata.
     Partition,
     Nats,
-    /// The log of Redis strings, which only [`TopologyChange::PutStrings`] creates. Requires storage level 5
-    /// (`storage.version`).
+    /// The cluster's one hidden stream that stores the keys and values of Redis commands such as SET. Requires storage
+    /// level 5 (`storage.version`).
     RedisStrings,
 }
 
-/// A stream to create, unless a queue or a stream of its name exists.
+/// A request to create a stream. Nothing is created if a queue or a stream with the same name exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewStream {
     pub queue: NewQueue,
     pub declared: Args,
     pub origin: Origin,
-    /// Whether the stream may use an existing topic of the same name. If not, such a topic fails the declaration.
+    /// Whether the new stream may adopt an existing Kafka topic of the same name, with its records. If false, the
+    /// declaration fails when such a topic exists.
     pub may_take_topic: bool,
 }
 
 impl NewStream {
-    /// Declares a stream that has no arguments and never uses an existing topic.
+    /// Builds the request for a stream with default settings. The request fails instead of adopting an existing Kafka
+    /// topic of the same name.
     pub fn of_own_topic(name: &str, topic: TopicId, origin: Origin) -> Self {
         let declared = Args::from([("x-queue-type".to_owned(), ArgValue::text(TYPE))]);
         let arguments = Arguments { queue_type: Some(TYPE.to_owned()), ..Arguments::default() };
@@ -72,8 +77,8 @@ impl NewStream {
 }
 
 impl Queue {
-    /// Presents a plain partition as a stream, so that the code for stream consumers can read it. Returns `None` if the
-    /// topic has no such partition, or is internal.
+    /// Presents a partition of a plain Kafka topic as a stream, so that the code for stream consumers can read it.
+    /// Returns `None` if the topic has no such partition, or is internal.
     pub fn of_partition(topic: &Topic, index: PartitionIndex) -> Option<Self> {
         let partition_group = topic.partition(index).filter(|_| !topic.is_internal())?.group;
         let spec = QueueSpec { stream: Some(Origin::Partition), ..QueueSpec::default() };
@@ -85,20 +90,20 @@ impl Queue {
         self.spec.stream == Some(Origin::Partition)
     }
 
-    /// Whether consumers read the log without removing messages. Use [`Image::allows`] to check an operation on the
-    /// log.
+    /// Whether this is a stream, whose messages remain after they are consumed, rather than an ordinary queue.
     pub fn is_stream(&self) -> bool {
         self.spec.stream.is_some()
     }
 
-    /// Whether this is an ordinary queue of the type `stream`, which was declared while streams were disabled.
+    /// Whether this queue was declared with `x-queue-type: stream` while streams were disabled in the cluster. It
+    /// behaves as an ordinary queue, so consuming removes its messages.
     pub fn is_stream_in_name_only(&self) -> bool {
         !self.is_stream() && self.spec.arguments.queue_type.as_deref() == Some(TYPE)
     }
 }
 
 impl Sections {
-    /// Sets `QueueSpec::stream`, which the encoding skips, in the queues that were decoded from a snapshot.
+    /// Marks which of the queues decoded from a snapshot are streams, because the snapshot stores that fact separately.
     pub(in crate::controller) fn mark_streams(&self, vhosts: &mut [VhostSnapshot]) {
         for queue in vhosts.iter_mut().flat_map(|vhost| &mut vhost.queues) {
             queue.spec.stream = self.streams.get(&queue.partition_group.0).copied();
@@ -106,7 +111,8 @@ impl Sections {
     }
 }
 
-/// A view of the image that finds streams, and decides whether a declaration means a stream or an ordinary queue.
+/// A view of the cluster metadata that finds streams, and decides whether a `queue.declare` creates a stream or an
+/// ordinary queue.
 #[derive(Clone, Copy)]
 pub struct StreamCatalog<'a> {
     pub(super) image: &'a Image,
@@ -123,14 +129,14 @@ impl StreamCatalog<'_> {
         self.image.settings.sections.streams_enabled
     }
 
-    /// Whether a declaration names the type `stream`, or gets it from its virtual host.
+    /// Whether a queue declaration has the type `stream`, from `x-queue-type` or from the virtual host's default type.
     pub fn has_stream_type(self, vhost: &str, spec: &QueueSpec) -> bool {
         let typed = self.image.topology.vhost(vhost).map(|known| known.metadata.typed(spec.clone()));
         typed.as_ref().unwrap_or(spec).arguments.queue_type.as_deref() == Some(TYPE)
     }
 
-    /// Converts a queue declaration that means a stream into a stream declaration, and validates the `max-age` of a
-    /// policy. The proposer calls this before it proposes the change.
+    /// Converts the declaration of a queue of the type `stream` into a stream declaration, and validates the `max-age`
+    /// of a policy. A node calls this before it sends the change to the controller.
     ///
     /// # Errors
     /// The change has a flag or an argument that a stream cannot honour.
@@ -188,7 +194,8 @@ pub(super) fn declare_stream(
     queues::declare_queue(image, vhost, NewQueue { spec, ..queue }, terms)
 }
 
-/// Adds a new stream to `Sections::streams`, or removes a deleted one. Does nothing for an ordinary queue.
+/// Updates the table that records which queues are streams when a stream is created or deleted. A deleted stream also
+/// loses its NATS subjects and limits.
 pub(super) fn note_stream(image: &mut Image, queue: &Queue, exists: bool) {
     let Some(origin) = queue.spec.stream else { return };
     let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);

@@ -1,7 +1,7 @@
-//! The single log that stores all Redis strings. No client can create a topic with its name, and its stream belongs to
-//! no virtual host, so the log cannot collide with a client's topic or queue.
+//! Creates the hidden topic that stores all Redis strings, the keys and values of commands such as SET. No client can
+//! create a topic with its name, and it belongs to no virtual host, so it cannot collide with a topic or a queue.
 //!
-//! Invariant: [`Image::any_topic`] is the only lookup by name that finds the log.
+//! Invariant: the lookups by name that serve clients never find this topic.
 
 use std::sync::Arc;
 
@@ -17,22 +17,22 @@ use crate::controller::{Image, NewTopic, topics};
 use crate::ids::TopicId;
 use crate::stream::StreamLimits;
 
-/// Creates the log of Redis strings, or updates its limits. The version in `limits` must be 1 for a new log, and
-/// otherwise one more than the stored version.
+/// Creates the hidden topic that stores the keys and values of Redis commands such as SET, or changes its limits. To
+/// detect concurrent updates, `limits.version` must be 1 for a new topic, and otherwise the stored version plus one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutStrings {
-    /// The id of the log's topic. For a new log, the proposer chooses it at random.
+    /// The id of the topic that stores Redis keys and values. For a new topic, the requesting node picks a random id.
     pub topic: TopicId,
     pub limits: StreamLimits,
-    /// The configs of a new topic.
+    /// The Kafka topic configs to create the topic with. They are ignored if the topic exists.
     pub configs: Configs,
-    /// If the new log of Redis strings replaces an old one, the old log's topic id and the version of its limits. The
-    /// old log must be sealed against writes.
+    /// To discard all Redis strings and start an empty topic: the id of the current topic, and the version of its
+    /// limits. The current topic must already be sealed against writes.
     pub replaces: Option<(TopicId, u64)>,
 }
 
 impl<'a> StreamCatalog<'a> {
-    /// The stream that stores the Redis strings, or `None` until it is created.
+    /// The hidden stream that stores the keys and values of Redis commands such as SET, or `None` until it is created.
     pub fn strings(self) -> Option<&'a Arc<Queue>> {
         self.image.queue_of_topic(self.image.any_topic(STRINGS_TOPIC)?.id)
     }
@@ -60,7 +60,8 @@ pub(super) fn put_strings(image: &mut Image, put: PutStrings, terms: &Terms) -> 
     Ok(true)
 }
 
-/// Creates the log, and deletes the previous one. Works on a copy, so that the old log stays if placement fails.
+/// Creates an empty topic for Redis keys and values, and deletes the previous one. Works on a copy of the metadata, so
+/// that the old topic stays if the new replicas cannot be assigned to nodes.
 fn create_strings_log(image: &mut Image, new: NewTopic, terms: &Terms) -> Result<(), TopologyError> {
     let mut draft = image.clone();
     if let Some(old) = image.any_topic(STRINGS_TOPIC) {
@@ -77,8 +78,8 @@ fn create_strings_log(image: &mut Image, new: NewTopic, terms: &Terms) -> Result
     Ok(())
 }
 
-/// Builds and indexes the stream of the Redis strings from its topic. A snapshot does not contain this stream, because
-/// the stream belongs to no virtual host.
+/// Registers the topic that stores Redis keys and values as a stream, so that a lookup by topic id finds it. This is
+/// also needed after loading a snapshot, which lists only the streams that belong to a virtual host.
 pub(in crate::controller) fn index_strings(image: &mut Image) -> Option<Arc<Queue>> {
     let topic = image.any_topic(STRINGS_TOPIC)?;
     let log = Arc::new(Queue {

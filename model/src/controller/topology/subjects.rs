@@ -1,11 +1,11 @@
 //! NATS streams, which store the messages that are published to their subjects.
 //!
 //! Each subject of a stream is a binding of the topic exchange `amq.nats`, so NATS messages are routed like AMQP
-//! messages. `Sections::subject_streams` stores the stream's subjects and limits. An update carries the next version of
-//! the limits, so the controller rejects the second of two concurrent updates.
+//! messages. The stream's subjects and retention limits are also stored in its settings. An update carries the next
+//! version number of those settings, so the controller rejects the second of two concurrent updates.
 //!
-//! Invariants: one command changes both the bindings and the section, and clients cannot bind or unbind a stream's
-//! subjects. No subject belongs to two streams of a virtual host. Each such stream has a topic that was created for it.
+//! Invariants: a stream's bindings and its list of subjects change together, and AMQP clients cannot change those
+//! bindings. No subject belongs to two streams of a virtual host. A NATS stream never adopts an existing Kafka topic.
 
 use std::sync::Arc;
 
@@ -25,33 +25,35 @@ use crate::{limits, subject};
 /// The topic exchange that receives the messages published to NATS subjects. It is created on first use, because adding
 /// a predeclared exchange would change the result of commands that are already in the Raft log.
 pub const SUBJECTS_EXCHANGE: &str = "amq.nats";
-/// The maximum number of subjects of one stream.
+/// The maximum number of subject patterns, such as `orders.*`, whose messages one NATS stream stores.
 const SUBJECTS_MAX: usize = 256;
-/// A stream may not listen to these subjects, because it would store API requests or the replies to other clients.
+/// A NATS stream may not store these subjects, because they carry API requests and the replies to other clients.
 const NOT_STORED: [&str; 5] = ["$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$SYS.>", "_INBOX.>"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectStream {
-    /// The subject patterns. None has the token `#`, which is a wildcard in a binding key.
+    /// The NATS subject patterns, such as `orders.*`, whose messages the stream stores. The token `#` is forbidden,
+    /// because each pattern becomes an AMQP binding key, where `#` is a wildcard.
     pub subjects: Vec<String>,
     #[serde(rename = "keeping")]
     pub limits: StreamLimits,
-    /// Additional stream settings that the JetStream code stores. The controller does not interpret them.
+    /// The remaining JetStream configuration of the stream, as text that the controller stores but does not interpret.
     pub note: String,
 }
 
-/// Creates or updates a NATS stream. The version in its limits must be 1 for a new stream, and otherwise one more than
-/// the stored version.
+/// Creates a NATS stream, or changes its subjects and retention limits. To detect concurrent updates, `limits.version`
+/// must be 1 for a new stream, and otherwise one more than the stored version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutStream {
     pub name: String,
-    /// The id of the stream's topic. For a new stream, the proposer chooses it at random.
+    /// The id of the topic that stores the stream's messages. For a new stream, the requesting node picks a random id.
     pub topic: TopicId,
     pub stream: SubjectStream,
 }
 
 impl SubjectStream {
-    /// Validates the subjects before the change is proposed. The error is a message for the client.
+    /// Checks that a stream's subject patterns are valid, and overlap neither each other nor system subjects such as
+    /// `$JS.API.>`. The error is a message for the client.
     pub fn check_patterns(&self) -> Result<(), String> {
         let subjects = &self.subjects;
         if subjects.len() > SUBJECTS_MAX {
@@ -61,7 +63,8 @@ impl SubjectStream {
             if !subject::is_valid(pattern) || pattern.split('.').any(|word| word == "#") {
                 return Err(format!("invalid subject \"{pattern}\""));
             }
-            // A pattern such as `*.created` overlaps the reserved subjects only in theory, so it is allowed.
+            // Allow a pattern such as `*.created`, although it would also match a system subject such as
+            // `$SYS.created`.
             let is_narrow = pattern.starts_with("*.") && !subject::has_wildcard(&pattern[2..]);
             let reserved = NOT_STORED.into_iter().filter(|_| !is_narrow);
             let mut others = subjects[..place].iter().map(String::as_str).chain(reserved);
@@ -99,20 +102,22 @@ impl<'a> StreamCatalog<'a> {
         self.image.settings.sections.subject_streams.get(&queue.partition_group.0)
     }
 
-    /// The streams of a virtual host that listen to subjects, by name.
+    /// The NATS streams of a virtual host in order of name, each with its subjects and limits.
     pub fn subject_streams(self, vhost: &str) -> impl Iterator<Item = (&'a Arc<Queue>, &'a Arc<SubjectStream>)> {
         let queues = self.image.topology.vhost(vhost).into_iter().flat_map(|vhost| vhost.queues.values());
         queues.filter_map(move |queue| Some((queue, self.subject_stream(queue)?)))
     }
 
-    /// Finds another stream with a subject that overlaps those of the stream that `put` creates or updates.
+    /// Finds another NATS stream that would store some of the same subjects as the stream being created or updated, as
+    /// `orders.*` and `orders.new` would.
     pub fn overlapping(self, vhost: &str, put: &PutStream) -> Option<&'a Arc<Queue>> {
         let is_wanted = |known: &String| put.stream.subjects.iter().any(|wanted| subject::overlap(known, wanted));
         let mut others = self.subject_streams(vhost).filter(|(queue, _)| queue.name != put.name);
         others.find(|(_, other)| other.subjects.iter().any(is_wanted)).map(|(queue, _)| queue)
     }
 
-    /// The subject that a binding stands for, as NATS writes it.
+    /// If `binding` connects the exchange `amq.nats` to a NATS stream, returns its key in NATS syntax, such as
+    /// `orders.>` for the stream that stores all subjects under `orders`.
     pub fn subject_of(self, vhost: &str, binding: &Binding) -> Option<&'a str> {
         let Destination::Queue(name) = &binding.destination else { return None };
         let queue = self.image.topology.vhost(vhost)?.queue(name).filter(|_| binding.source == SUBJECTS_EXCHANGE)?;
@@ -120,7 +125,8 @@ impl<'a> StreamCatalog<'a> {
         subjects.find(|pattern| subject::binding_key(pattern) == binding.key)
     }
 
-    /// Rejects a binding or an unbinding that would change the subjects of a stream.
+    /// Rejects an AMQP bind or unbind between the exchange `amq.nats` and a NATS stream. Those bindings are the
+    /// stream's subjects, which only NATS clients may change.
     pub fn check_not_subject(self, vhost: &str, binding: &Binding) -> Result<(), TopologyError> {
         let Destination::Queue(name) = &binding.destination else { return Ok(()) };
         let queue = self.image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));
@@ -139,7 +145,8 @@ pub(super) fn put_stream(image: &mut Image, vhost: &str, put: PutStream, terms: 
         known.as_ref().filter(|known| known.topic == put.topic).and_then(|it| image.streams().subject_stream(it));
     let before = before.cloned();
 
-    // A retry of a command that has succeeded changes nothing, and must not fail the version check.
+    // The stream already has exactly these settings, so this is a retry after a lost reply. Report success instead of a
+    // version conflict.
     if before.as_deref() == Some(&put.stream) {
         return Ok(false);
     }
@@ -156,7 +163,7 @@ pub(super) fn put_stream(image: &mut Image, vhost: &str, put: PutStream, terms: 
         streams::declare_stream(image, vhost, NewStream::of_own_topic(&put.name, put.topic, Origin::Nats), terms)?;
     }
     let within = Arc::make_mut(&mut image.topology).vhost_mut(vhost)?;
-    // If this command is a retry, its stream may have been deleted since the first attempt.
+    // A retried creation does not bring back a stream that was deleted after the first attempt, so it may be missing.
     let Some(group) = within.queue(&put.name).map(|queue| queue.partition_group) else { return Ok(false) };
     within.add_subjects_exchange();
     before.iter().flat_map(|before| before.bindings(&put.name)).for_each(|binding| _ = within.unbind(&binding));
@@ -166,7 +173,8 @@ pub(super) fn put_stream(image: &mut Image, vhost: &str, put: PutStream, terms: 
     Ok(true)
 }
 
-/// Stores the subjects and limits of the stream in `group`, and records the partition as changed.
+/// Stores the subjects and limits of the stream whose Raft group is `group`, and marks the stream's partition as
+/// changed so that the nodes apply them.
 pub(super) fn put_subject_stream(image: &mut Image, group: GroupId, rules: SubjectStream) {
     image.record_change(group);
     let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);

@@ -15,18 +15,19 @@ use crate::controller::{Image, quotas, security};
 use crate::limits;
 use crate::size::stored;
 
-/// The metadata that an operator sets on a virtual host. Kept from storage level 3 (`storage.version`) on.
+/// The description, tags and default queue type of a virtual host, as in RabbitMQ. Requires storage level 3
+/// (`storage.version`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VhostMetadata {
     pub description: String,
     pub tags: Vec<String>,
-    /// The type of a new queue that is declared without one. The type determines which policies apply to the queue.
+    /// The type (`classic`, `quorum` or `stream`) of a new queue that is declared without `x-queue-type`.
     pub default_queue_type: Option<String>,
 }
 
 impl VhostMetadata {
-    /// Gives a new queue without a type the default type. As in RabbitMQ, a transient, auto-delete or exclusive queue
-    /// stays classic, which is represented by the absence of a type.
+    /// Gives a queue that is declared without `x-queue-type` the virtual host's default type. As in RabbitMQ, a
+    /// transient, auto-delete or exclusive queue stays classic, which is stored as no type.
     pub(super) fn typed(&self, mut spec: QueueSpec) -> QueueSpec {
         if spec.arguments.queue_type.is_none() && spec.durable && !spec.auto_delete && spec.exclusive.is_none() {
             spec.arguments.queue_type = self.default_queue_type.clone().filter(|kind| kind != "classic");
@@ -55,7 +56,8 @@ pub(super) fn add_vhost_as(image: &mut Image, name: &str, metadata: VhostMetadat
     Ok(is_new || differs)
 }
 
-/// The metadata of the virtual hosts that have any, for a snapshot.
+/// Collects each virtual host's description, tags and default queue type for the controller's Raft snapshot. Omits
+/// virtual hosts that set none of them.
 pub(in crate::controller) fn vhost_metadata(image: &Image) -> BTreeMap<String, VhostMetadata> {
     let described = image.topology.vhosts.iter().filter(|(_, vhost)| *vhost.metadata != VhostMetadata::default());
     described.map(|(name, vhost)| (name.to_string(), (*vhost.metadata).clone())).collect()
@@ -87,7 +89,7 @@ pub(super) fn add_vhost(image: &mut Image, name: &str) -> Result<bool, TopologyE
     Ok(true)
 }
 
-/// Deletes a virtual host with everything in it.
+/// Deletes a virtual host with its queues, exchanges, bindings, policies, permissions and limits.
 pub(super) fn drop_vhost(image: &mut Image, name: &str) -> Result<bool, TopologyError> {
     if name == DEFAULT_VHOST {
         return Err(TopologyError::AccessRefused(format!("virtual host '{name}' cannot be deleted")));
