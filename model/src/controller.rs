@@ -105,12 +105,13 @@ pub use topology::{TopologyCommand, TopologyError};
 /// A command of the controller. Add new variants only at the end, because the Raft log stores a variant's position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Bootstraps the cluster by setting its id, which the proposer draws at random. If the cluster already has an id,
-    /// the command only returns that id.
+    /// Bootstraps the cluster by storing its randomly drawn id. If the cluster already has an id, the command only
+    /// returns that id.
     Found {
         /// Kafka's cluster id.
         cluster_id: String,
-        /// The number of initial nodes. They count toward the default replication factor even before they register.
+        /// The number of nodes that the cluster starts with. The default replication factor is capped at the number of
+        /// nodes, and these nodes count even before they register.
         founders: u32,
     },
     /// Registers a node and its addresses. Every node sends this command each time it starts.
@@ -122,12 +123,12 @@ pub enum Command {
     CreatePartitions(CreatePartitions),
     /// Kafka's AlterConfigs. A key that the command omits returns to its default.
     AlterConfigs(AlterConfigs),
-    /// Kafka's IncrementalAlterConfigs (KIP-339).
+    /// Kafka's IncrementalAlterConfigs (KIP-339), which changes single config keys and keeps the others.
     IncrementalAlterConfigs(IncrementalAlterConfigs),
     /// Allocates a block of producer ids to one node (KIP-730).
     AllocateProducerIds(AllocateProducerIds),
-    /// A command that places replicas, together with the [`Terms`] of the controller's leader, which list the dead
-    /// nodes. A command that is not wrapped in this variant uses the default terms, in which all nodes are alive.
+    /// A command that chooses nodes for replicas, such as CreateTopics, with the list of nodes that the controller's
+    /// leader considers dead. Without this wrapper, such a command treats every node as alive.
     Place {
         terms: Terms,
         what: Placing,
@@ -135,17 +136,17 @@ pub enum Command {
     /// The leader of a partition reports the voters of its Raft group, so that the controller can finish a
     /// reassignment.
     ReportReplicas(ReportReplicas),
-    /// Starts, pauses, resumes or ends a long-running operation, or records its progress.
+    /// Starts, pauses, resumes or ends a rebalance, partition move, drain or decommission, or records its progress.
     Operate(Operate),
-    /// Kafka's UpdateFeatures (KIP-584).
+    /// Kafka's UpdateFeatures (KIP-584), which sets cluster-wide feature levels such as `group.version`.
     UpdateFeatures(UpdateFeatures),
     /// Changes a virtual host, or one of its exchanges, queues, bindings or policies.
     Topology(Box<TopologyCommand>),
-    /// An UpdateFeatures that may raise `storage.version`. It is a separate variant because releases of storage level 1
-    /// do not know that feature. It is proposed only when all nodes support the new level.
+    /// Like Kafka's UpdateFeatures, but may also raise `storage.version`, the version of the on-disk formats. Releases
+    /// that support only version 1 do not know that feature, so this command is sent only when all nodes support the
+    /// new version.
     Upgrade(UpdateFeatures),
-    /// Sets the first storage level (`storage.version`) of a new cluster. The cluster's initial nodes propose this
-    /// command instead of an `Upgrade`.
+    /// Sets the version of the on-disk formats (`storage.version`) that a new cluster starts with.
     Begin(Named<FirstLevel>),
     /// Changes users, ACLs, grants, the certificate authority, or the requirements for TLS and authentication.
     Secure(Named<Vec<SecurityChange>>),
@@ -155,31 +156,30 @@ pub enum Command {
     Migrate(Named<Box<MigrationCommand>>),
 }
 
-/// The reply to the proposer of a command.
+/// The controller's reply to the node that requested a metadata change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
-    /// The version of the image after the command. A caller waits for this version to see the effect.
+    /// The version of the metadata after the command. To read its own write, the requesting node waits until its copy
+    /// of the metadata has reached this version.
     pub version: u64,
-    /// One result for each item of the command, such as a topic, in the order of the items.
+    /// Success or an error for each item of the command, such as each topic of a CreateTopics, in request order.
     pub outcome: Outcome,
 }
 
 /// The results of a controller command. The variant depends on the type of the command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The result of `Command::Found`, which bootstraps the cluster: the cluster's id.
+    /// The cluster's id, in reply to the command that bootstraps the cluster.
     Cluster(String),
-    /// The result of RegisterNode, UpdateNode, ReplaceStore and RemoveNode: the node's epoch.
+    /// The node's broker epoch, in reply to a command that registers, updates or removes a node, or replaces its data
+    /// directory.
     Node(Result<u64, Error>),
-    /// The results of CreateTopics.
     Created(Vec<Result<CreatedTopic, Error>>),
-    /// The results of DeleteTopics.
     Deleted(Vec<Result<DeletedTopic, Error>>),
     /// The results of every command that returns only success or an error for each item, such as AlterConfigs.
     Each(Vec<Result<(), Error>>),
-    /// The result of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
-    /// The result of `Command::Operate`: the id of the long-running operation, or 0 if the command concerns none.
+    /// The id of the rebalance, move, drain or decommission that the command started or changed, or 0 if there is none.
     Operation(Result<u64, Error>),
     /// The result of a command that changes a virtual host, an exchange, a queue, a binding or a policy.
     Topology(Result<(), TopologyError>),
@@ -190,7 +190,7 @@ pub enum Outcome {
 #[error("{message}")]
 pub struct Error {
     pub code: Code,
-    /// The text for the client, which names the rejected value.
+    /// The error message for the client, such as "Topic 'orders' already exists."
     pub message: String,
 }
 
@@ -212,14 +212,15 @@ pub enum Code {
     InvalidReplicaAssignment = 39,
     InvalidConfig = 40,
     InvalidRequest = 42,
-    /// POLICY_VIOLATION: the command would exceed a limit of the cluster.
+    /// POLICY_VIOLATION: the command would exceed a limit of the cluster, such as the maximum number of topics.
     PolicyViolation = 44,
     TopicDeletionDisabled = 73,
     NoReassignmentInProgress = 85,
-    /// INVALID_UPDATE_VERSION: the state has changed since the proposer read it, or a feature level is not allowed.
+    /// INVALID_UPDATE_VERSION: a requested feature level is not allowed, or a conditional update failed because another
+    /// command changed the same partition or migration first.
     InvalidUpdateVersion = 95,
     UnknownTopicId = 100,
-    /// DUPLICATE_BROKER_REGISTRATION: the node id belongs to another data directory.
+    /// DUPLICATE_BROKER_REGISTRATION: for example, the node id is already registered with another data directory.
     DuplicateRegistration = 101,
     NodeNotRegistered = 102,
     ResourceNotFound = 91,
@@ -234,7 +235,7 @@ impl Code {
     }
 }
 
-/// The state machine of the controller's Raft group. It holds the current version of the image.
+/// The state machine of the controller's Raft group. It holds the cluster's current metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerMachine {
     image: Arc<Image>,
@@ -246,13 +247,14 @@ impl ControllerMachine {
         Self::default()
     }
 
-    /// Applies a committed command. If the command changes the metadata, publishes the next version of the image and
-    /// announces that version in `out`.
+    /// Applies a committed command. If the command changes the metadata, increments the metadata's version and reports
+    /// the new version in `out`.
     pub fn apply(&mut self, at: At, command: Command, out: &mut Out) -> Reply {
         let before = self.image.version;
 
-        // The command works on a draft, so readers never see a partial change, and a validation or a rejection needs no
-        // rollback. The clone is cheap, because it shares its contents with the current image.
+        // The command changes a clone of the metadata, so readers never see a partial change, and a dry run or a
+        // rejection needs no rollback. Cloning is cheap, because the clone shares all unchanged parts with the
+        // original.
         let mut draft = (*self.image).clone();
         let dry = command.is_dry();
         let (changed, outcome) = apply(&mut draft, command, at.leader_ts);
@@ -286,8 +288,8 @@ impl ControllerMachine {
 }
 
 impl Command {
-    /// Turns an update of `storage.version` into [`Command::Upgrade`]. Other updates keep the form that builds of
-    /// storage level 1 can decode.
+    /// Converts an UpdateFeatures that sets `storage.version` into the command `Upgrade`, which alone may set that
+    /// feature. Other commands stay unchanged, so that older releases can still decode them.
     #[must_use]
     pub fn in_its_form(self) -> Self {
         match self {
@@ -296,7 +298,8 @@ impl Command {
         }
     }
 
-    /// Attaches the controller leader's `terms`, which list the dead nodes, to a command that places replicas.
+    /// Attaches the list of dead nodes (`terms`) to a command that places replicas, such as CreateTopics. Every replica
+    /// of the controller then avoids the same nodes.
     #[must_use]
     pub fn on(self, terms: Terms) -> Self {
         match self {
@@ -308,8 +311,8 @@ impl Command {
         }
     }
 
-    /// Applies the command to a private copy of the image, to learn what the controller would do. The caller must not
-    /// rely on the contents of `draft` after a rejection.
+    /// A dry run: applies the command to `draft`, the caller's copy of the metadata, and returns what the controller
+    /// would reply. After a rejection, `draft` may be partly changed.
     pub fn try_on(self, draft: &mut Image) -> Outcome {
         match draft.require(self.level()) {
             Ok(()) => apply(draft, self, 0).1,
@@ -334,7 +337,8 @@ impl Command {
     }
 }
 
-/// Passes a command to the module of its subject. Returns whether the draft `image` must be published, and the outcome.
+/// Applies a command to `image`, a working copy of the metadata. Returns whether the copy has changed, and the results
+/// for the client.
 fn apply(image: &mut Image, command: Command, now_ms: i64) -> (bool, Outcome) {
     match command {
         Command::Found { cluster_id, founders } => {
@@ -384,7 +388,8 @@ fn place(image: &mut Image, what: Placing, terms: &Terms) -> (bool, Outcome) {
     }
 }
 
-/// Wraps the results of a command with several items. The draft counts as changed if at least one item succeeded.
+/// Builds the reply to a command with several items, such as topics. The returned flag says that the metadata has
+/// changed, which is assumed if at least one item succeeded.
 fn any_ok<T>(
     results: Vec<Result<T, Error>>,
     outcome: impl FnOnce(Vec<Result<T, Error>>) -> Outcome,

@@ -16,19 +16,20 @@ use super::topology::{Declared, VhostMetadata};
 use super::{ConfigResource, Image};
 use crate::controller::topology::vhosts;
 
-/// The group configs, declared arguments and virtual host metadata that version 2 of the snapshot format appends to the
-/// fields of version 1.
+/// Metadata for which the first snapshot format has no fields: group configs, the arguments that clients declared
+/// queues with, and descriptions of virtual hosts. Format 2 appends this data to the snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotations {
-    /// Configs of groups and of subscriptions to client metrics.
+    /// The configs of consumer groups, share groups and client metrics subscriptions (KIP-714).
     pub configs: BTreeMap<ConfigResource, Configs>,
-    /// Arguments of queues, exchanges and policies as clients gave them.
+    /// The arguments of queues, exchanges and policies, such as `x-message-ttl`, exactly as clients declared them.
     pub declared: Declared,
     /// Descriptions, tags and default queue types, by virtual host.
     pub vhosts: BTreeMap<String, VhostMetadata>,
 }
 
-/// Collects the annotations of an image, to store them in a snapshot or to measure their size.
+/// Copies the group configs, declared AMQP arguments and virtual host descriptions out of the metadata, because a
+/// snapshot stores them separately.
 pub(super) fn annotations(image: &Image) -> Annotations {
     Annotations {
         configs: (*image.settings.named).clone(),
@@ -37,9 +38,11 @@ pub(super) fn annotations(image: &Image) -> Annotations {
     }
 }
 
-/// Adds the annotations to an image that was restored from the rest of its snapshot.
+/// Puts the group configs and virtual host descriptions, which a snapshot stores separately, back into the restored
+/// metadata.
 pub(super) fn restore_annotations(image: &mut Image, annotations: Annotations) {
-    // `Image::restore` has already put the declared arguments into the topology.
+    // The declared arguments are not needed here: the caller has already restored them to their queues, exchanges and
+    // policies.
     let Annotations { configs, declared: _, vhosts } = annotations;
     vhosts::restore_vhost_metadata(image, vhosts);
     Arc::make_mut(&mut image.settings).named = Arc::new(configs);

@@ -1,4 +1,4 @@
-//! Measures the metadata against its limits.
+//! Reports how close the cluster is to its limits, such as the maximum numbers of topics, users and bindings.
 
 use super::Image;
 use super::quotas::QuotaKey;
@@ -7,7 +7,7 @@ use crate::capacity::{self, Fill};
 use crate::level::Level;
 use crate::limits;
 
-/// The usage of each cluster-wide limit. This function scans the whole image.
+/// The current and maximum value of each cluster-wide limit, such as the number of topics. Scans all metadata.
 pub fn of_cluster(image: &Image) -> Vec<Fill> {
     let security = image.security();
     vec![
@@ -24,7 +24,8 @@ pub fn of_cluster(image: &Image) -> Vec<Fill> {
     ]
 }
 
-/// The usage of each limit of one virtual host.
+/// The current and maximum numbers of exchanges, bindings and policies in a virtual host, and of queues if the virtual
+/// host has a queue limit.
 pub fn of_vhost(image: &Image, name: &str, vhost: &Vhost) -> Vec<Fill> {
     let bindings: usize = vhost.exchanges.values().map(|exchange| exchange.bindings.len()).sum();
     let policies_max =

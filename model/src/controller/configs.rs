@@ -22,40 +22,40 @@ use crate::controller::{Code, Error, Image, Topic};
 use crate::ids::NodeId;
 use crate::{check, limits};
 
-/// A resource that has configs.
+/// The target of a config request such as Kafka's AlterConfigs: for example, a topic or a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigResource {
-    /// A topic, by name.
     Topic(String),
     /// The broker defaults of the whole cluster (Kafka: broker resource with an empty name).
     Cluster,
-    /// One node.
+    /// The broker configs of a single node, which override the cluster-wide defaults.
     Node(NodeId),
-    /// A consumer group, which need not exist.
+    /// A consumer group or share group. Its configs can be set before the group exists.
     Group(String),
     /// A subscription to client metrics (KIP-714), which exists while it has configs.
     ClientMetrics(String),
 }
 
-/// Replaces all configs of each resource.
+/// Kafka's AlterConfigs: replaces the whole set of configs of each listed topic, node or group. An omitted key returns
+/// to its default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterConfigs {
     pub changes: Vec<(ConfigResource, Configs)>,
     pub validate_only: bool,
 }
 
-/// Changes single keys of each resource.
+/// Kafka's IncrementalAlterConfigs: changes the listed config keys of topics, nodes or groups, and keeps the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementalAlterConfigs {
     pub changes: Vec<IncrementalChange>,
     pub validate_only: bool,
 }
 
-/// The config operations for one resource.
+/// The part of an IncrementalAlterConfigs request that concerns one topic, node or group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementalChange {
     pub resource: ConfigResource,
-    /// The set, delete, append and subtract operations, which are applied in this order.
+    /// The changes to single config keys, applied in the order of the list.
     pub ops: Vec<ConfigOp>,
 }
 
@@ -63,22 +63,22 @@ pub struct IncrementalChange {
 pub struct ConfigOp {
     pub key: String,
     pub kind: OpKind,
-    /// The value to set, append or subtract. A `Delete` operation ignores it.
+    /// The config's new value, or the items to add to or remove from a list config. Ignored when the key is deleted.
     pub value: Option<String>,
 }
 
 /// An entry in the config history: a key that was set, changed or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigChange {
-    /// The image version that the change created.
+    /// The version of the cluster's metadata in which this config change first appears.
     pub version: u64,
-    /// The time of the change, in ms since 1970.
+    /// When the config was changed, in ms since 1970.
     pub at_ms: i64,
     pub resource: ConfigResource,
     pub key: String,
-    /// The resource's own value before the change, if it had one.
+    /// The config's old value, or `None` if the key was not set and so had its default.
     pub before: Option<String>,
-    /// The resource's own value after the change, if it has one.
+    /// The config's new value, or `None` if the key was deleted.
     pub after: Option<String>,
 }
 
@@ -87,16 +87,16 @@ pub struct ConfigChange {
 #[repr(i8)]
 pub enum OpKind {
     Set = 0,
-    /// Resets the key to its default.
+    /// Removes the config's value, so that its default applies again.
     Delete = 1,
-    /// Adds items to a comma-separated list.
+    /// Adds items to a config that is a comma-separated list, such as `cleanup.policy`.
     Append = 2,
-    /// Removes items from a comma-separated list.
+    /// Removes items from a config that is a comma-separated list, such as `cleanup.policy`.
     Subtract = 3,
 }
 
 impl OpKind {
-    /// Decodes the operation type of a Kafka request.
+    /// Decodes the operation code of Kafka's IncrementalAlterConfigs: 0 sets, 1 deletes, 2 appends and 3 subtracts.
     pub const fn from_kafka(number: i8) -> Option<Self> {
         match number {
             0 => Some(OpKind::Set),
@@ -122,7 +122,8 @@ fn invalid(message: impl Into<String>) -> Error {
 }
 
 impl ConfigResource {
-    /// The definition of the config `name` for this type of resource.
+    /// Looks up the type, default and allowed values of the config `name`. Returns `None` if this type of resource,
+    /// such as a topic, has no such config.
     pub fn key(&self, name: &str) -> Option<&'static Key> {
         match self {
             ConfigResource::Topic(_) => config::topic_key(name),
@@ -137,7 +138,7 @@ impl ConfigResource {
         matches!(self, ConfigResource::Cluster | ConfigResource::Node(_))
     }
 
-    /// Kafka's name for this type of resource.
+    /// Kafka's name for this type of config resource, such as "topic" or "broker".
     pub fn kind(&self) -> &'static str {
         match self {
             ConfigResource::Topic(_) => "topic",
@@ -161,7 +162,8 @@ impl fmt::Display for ConfigResource {
 }
 
 impl<'a> EffectiveConfigs<'a> {
-    /// The value that `resource` inherits for `key`. Append and Subtract start from it if the resource sets no value.
+    /// The default of the config `key` for a topic, node or group that does not set it. Appending to or subtracting
+    /// from an unset list config starts from this value.
     pub(super) fn inherited(self, resource: &ConfigResource, key: &Key) -> String {
         let broker_name = if resource.is_broker() { key.name } else { key.broker_name };
         match broker_name {
@@ -170,10 +172,10 @@ impl<'a> EffectiveConfigs<'a> {
         }
     }
 
-    /// The configs that are set on the resource itself.
+    /// The configs that are explicitly set on a topic, node or other resource, without inherited defaults.
     ///
     /// # Errors
-    /// There is no such resource.
+    /// The topic does not exist, or the node is not registered.
     pub fn configs_of(self, resource: &ConfigResource) -> Result<&'a Configs, Error> {
         static NONE: Configs = Configs::new();
         match resource {
@@ -205,7 +207,7 @@ pub(super) fn incremental_alter_configs(
     alter.changes.iter().map(|change| alter_incrementally(image, change, now_ms)).collect()
 }
 
-/// Applies the operations to a copy of the resource's configs, so that an invalid operation changes nothing.
+/// Applies an IncrementalAlterConfigs to one topic, node or group. If any key's change is invalid, no key changes.
 fn alter_incrementally(image: &mut Image, change: &IncrementalChange, now_ms: i64) -> Result<(), Error> {
     let mut configs = image.configs().configs_of(&change.resource)?.clone();
     for op in &change.ops {
@@ -275,12 +277,14 @@ fn replace_configs(image: &mut Image, resource: &ConfigResource, configs: Config
     Ok(())
 }
 
-/// Records each changed key in the history, and drops the oldest records beyond the limit.
+/// Adds each changed config key to the cluster's history of config changes. The history is bounded, so its oldest
+/// entries are dropped.
 fn remember_changes(image: &mut Image, resource: &ConfigResource, before: &Configs, after: &Configs, now_ms: i64) {
     let version = image.version + 1;
     let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     for name in keys.into_iter().filter(|name| before.get(*name) != after.get(*name)) {
-        // The history must not reveal secrets. A key that cannot be looked up is treated as sensitive.
+        // The history of config changes must not reveal secrets such as passwords, so it also hides the value of an
+        // unknown key.
         let is_secret = rules::config_key(image, resource, name).ok().is_none_or(Key::is_sensitive);
         let shown = |configs: &Configs| match is_secret {
             true => configs.get(name).map(|_| config::HIDDEN.to_owned()),

@@ -24,27 +24,28 @@ use crate::retention::Rules;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum Source {
-    /// The value is set on the topic.
+    /// The config is set on the topic itself, and overrides the broker defaults.
     Topic = 1,
-    /// The value is a dynamic config of one node.
+    /// The config was set at run time for one node (Kafka's DYNAMIC_BROKER_CONFIG).
     Node = 2,
-    /// The value is a dynamic default for all nodes.
+    /// The config was set at run time for all nodes (Kafka's DYNAMIC_DEFAULT_BROKER_CONFIG).
     Cluster = 3,
     /// The value comes from the node's own config file.
     Static = 4,
     Default = 5,
-    /// The value is set on the subscription to client metrics.
+    /// The config is set on a client metrics subscription (KIP-714).
     ClientMetrics = 7,
-    /// The value is set on the group.
+    /// The config is set on the consumer group or share group itself.
     Group = 8,
 }
 
 /// The value that one source, such as the topic or the node, gives a config. Kafka calls this a config synonym.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym<'a> {
-    /// The name of the config at this source. A topic config can have another name as a broker config.
+    /// The config's name where this value is set: for example, `retention.ms` on a topic, but `log.retention.ms` on a
+    /// broker.
     pub name: &'a str,
-    /// The config's value at this source, or `None` if the config is sensitive.
+    /// `None` if the config is sensitive, such as a password, whose value clients must not see.
     pub value: Option<String>,
     pub source: Source,
 }
@@ -55,16 +56,17 @@ pub struct Described<'a> {
     pub name: &'a str,
     /// The config's definition, with its type and documentation.
     pub key: &'static Key,
-    /// The effective value, or `None` if it is null or sensitive.
+    /// The config value that is in effect, or `None` if it is null or is a secret such as a password.
     pub value: Option<String>,
-    /// The source of the effective value.
+    /// Where the config value that is in effect was set, for example on the topic or as a cluster-wide default.
     pub source: Source,
-    /// The values of all sources in order of precedence, starting with the effective value.
+    /// Every value that the config has, such as the topic's own, the cluster's and the built-in default. The first is
+    /// in effect and overrides the others.
     pub synonyms: Vec<Synonym<'a>>,
 }
 
-/// A view of the image that finds the effective configs of topics, groups and nodes. A resource's own value takes
-/// precedence, followed by the node's value, the cluster's value and the built-in default.
+/// Looks up the config values that are in effect for topics, groups and nodes. A topic's or group's own value wins,
+/// then the node's value, then the cluster-wide value, then the built-in default.
 #[derive(Clone, Copy)]
 pub struct EffectiveConfigs<'a> {
     pub(super) image: &'a Image,
@@ -77,15 +79,15 @@ impl Image {
 }
 
 impl<'a> EffectiveConfigs<'a> {
-    /// Describes every config of a topic. `node` is the responding node, and `statics` are the values in its config
-    /// file.
+    /// The response to DescribeConfigs for a topic. `node` is the responding node, and `statics` are the values in that
+    /// node's config file.
     pub fn describe_topic(self, topic: &Topic, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'static>> {
         let describe =
             |key: &'static Key| self.describe_own(key, topic.configs.get(key.name), Source::Topic, node, statics);
         self.settable(TOPIC_KEYS).map(describe).collect()
     }
 
-    /// Describes every config of a group, or of a subscription to client metrics.
+    /// The response to DescribeConfigs for a group or for a client metrics subscription (KIP-714).
     pub fn describe_named(self, resource: &ConfigResource, node: Option<NodeId>) -> Vec<Described<'static>> {
         let (keys, source) = match resource {
             ConfigResource::Group(_) => (GROUP_KEYS, Source::Group),
@@ -95,8 +97,8 @@ impl<'a> EffectiveConfigs<'a> {
         self.settable(keys).map(|key| self.describe_own(key, own(key), source, node, &Configs::new())).collect()
     }
 
-    /// Omits the configs that cannot be set at the current storage level (`storage.version`). Tools write described
-    /// configs back, and such a write would be rejected.
+    /// Filters out the configs that need a higher `storage.version` than the cluster has. Some tools write back all
+    /// that DescribeConfigs returns, and such a write would be rejected.
     fn settable(self, keys: &'static [Key]) -> impl Iterator<Item = &'static Key> {
         let has_level5 = self.image.settings.has(Level::V5);
         let has_level6 = self.image.settings.has(Level::V6);
@@ -105,7 +107,8 @@ impl<'a> EffectiveConfigs<'a> {
             .filter(move |key| has_level6 || !config::share::FROM_LEVEL6.contains(&key.name))
     }
 
-    /// Describes a config for which the resource has its `own` value, or else inherits one.
+    /// Describes one config of a topic or group: the value that is set there (`own`), if any, followed by the defaults
+    /// that it would otherwise inherit.
     fn describe_own(
         self,
         key: &'static Key,
@@ -136,8 +139,8 @@ impl<'a> EffectiveConfigs<'a> {
         names.into_iter().map(|name| self.describe_broker_key(name, node, statics)).collect()
     }
 
-    /// Describes the configs that Kafka also offers in hours, derived from their values in ms. They are never reported
-    /// as dynamic configs, so that no tool tries to copy them.
+    /// Describes `log.retention.hours` and `log.roll.hours`, which are computed from the corresponding `.ms` configs.
+    /// They are never reported as dynamic configs, because tools would then try to set them.
     pub fn describe_hours(self, node: NodeId) -> Vec<Described<'static>> {
         let describe = |key: &'static Key| {
             let in_ms = self.describe_broker_key(key.broker_name, Some(node), &Configs::new());
@@ -171,9 +174,8 @@ impl<'a> EffectiveConfigs<'a> {
         described(name, key, synonyms)
     }
 
-    /// The built-in default of a broker config. Some defaults depend on the storage level (`storage.version`) at which
-    /// the cluster was bootstrapped, because an upgrade must not change what a cluster deletes or what its clients
-    /// receive.
+    /// The built-in default of a broker config. A few defaults depend on the `storage.version` that the cluster was
+    /// created with, so that an upgrade does not change which data is deleted or what clients receive.
     pub fn broker_default(self, key: &Key) -> Option<&'static str> {
         let first_level = self.image.settings.sections.founded_at;
         match key.name {
@@ -183,14 +185,16 @@ impl<'a> EffectiveConfigs<'a> {
         }
     }
 
-    /// The value of a broker key on `node`, or for the whole cluster; empty where Kafka has null.
+    /// The effective value of the broker config `name` on `node`, or the cluster-wide value if no node is given. A null
+    /// value is returned as an empty string.
     pub fn broker_value(self, name: &str, node: Option<NodeId>) -> &'a str {
         let of_node = node.and_then(|node| usable(self.image.settings.nodes.get(&node)?, name));
         let set = of_node.or_else(|| usable(&self.image.settings.cluster, name));
         set.or_else(|| self.broker_default(config::broker_key(name)?)).unwrap_or_default()
     }
 
-    /// The value of a topic key on `node`; empty for a key that does not exist.
+    /// The effective value of the topic config `name`: the topic's own value, or else its default on `node`. Returns an
+    /// empty string for an unknown config.
     pub fn topic_value(self, topic: &'a Topic, name: &str, node: Option<NodeId>) -> &'a str {
         if let Some(value) = topic.configs.get(name) {
             return value;
@@ -201,19 +205,22 @@ impl<'a> EffectiveConfigs<'a> {
         }
     }
 
-    /// Whether the topic belongs to a stream whose own limits and timestamps replace the topic's defaults.
+    /// Whether the topic stores a RabbitMQ, NATS or Redis stream that applies its own retention limits and timestamps,
+    /// instead of Kafka's defaults.
     fn is_governed(self, topic: &Topic) -> bool {
         self.image.queue_of_topic(topic.id).is_some_and(|queue| self.image.allows(queue, LogOperation::GovernTopic))
     }
 
-    /// The value of a group key on `node`; empty for a key that does not exist.
+    /// The effective value of the group config `name`: the group's own value, or else its default on `node`. Returns an
+    /// empty string for an unknown config.
     pub fn group_value(self, group: &str, name: &str, node: Option<NodeId>) -> &'a str {
         let group = ConfigResource::Group(group.to_owned());
         let own = self.image.settings.named.get(&group).and_then(|configs| configs.get(name));
         own.map_or_else(|| self.default_value(group.key(name), node), String::as_str)
     }
 
-    /// The value of a key for a topic or group that does not set it.
+    /// The value of a config for a topic or group that does not set it: that of the corresponding broker config if
+    /// there is one, and otherwise the built-in default.
     pub(super) fn default_value(self, key: Option<&Key>, node: Option<NodeId>) -> &'a str {
         match key {
             Some(key) if !key.broker_name.is_empty() => self.broker_value(key.broker_name, node),
@@ -222,7 +229,7 @@ impl<'a> EffectiveConfigs<'a> {
         }
     }
 
-    /// `max.message.bytes` of a topic.
+    /// The largest record batch that the topic accepts, in bytes (`max.message.bytes`).
     pub fn max_message_bytes(self, topic: &Topic, node: Option<NodeId>) -> usize {
         self.topic_value(topic, "max.message.bytes", node).parse().unwrap_or(0)
     }
@@ -237,12 +244,14 @@ impl<'a> EffectiveConfigs<'a> {
         self.topic_value(topic, "cleanup.policy", node).split(',').any(|word| word.trim() == policy)
     }
 
-    /// How long a topic keeps records.
+    /// A topic's limits on the age and size of its log and of each segment, from `retention.ms`, `segment.bytes` and
+    /// related configs.
     pub fn retention(self, topic: &Topic, node: Option<NodeId>) -> Rules {
         let number = |name| self.topic_value(topic, name, node).parse().unwrap_or(-1);
         let limit = |name| if self.cleans_up_by("delete", topic, node) { number(name) } else { -1 };
 
-        // A compacted topic rolls its segments early, so that records can be compacted within the maximum lag.
+        // A compacted topic starts a new segment after at most a quarter of `max.compaction.lag.ms`, so that its
+        // records can be compacted within that time.
         let lag_ms = self.compaction(topic, node).map_or(i64::MAX, |rules| rules.lag_ms_max / 4);
         let segment_ms = number("segment.ms").min(lag_ms);
         Rules::new(limit("retention.ms"), limit("retention.bytes"), segment_ms, number("segment.bytes"))
@@ -259,7 +268,7 @@ impl<'a> EffectiveConfigs<'a> {
         })
     }
 
-    /// Whether a topic is created when a client first names it.
+    /// Whether a request for a missing topic creates the topic (`auto.create.topics.enable`).
     pub fn auto_creates_topics(self, node: Option<NodeId>) -> bool {
         self.broker_value("auto.create.topics.enable", node) == "true"
     }

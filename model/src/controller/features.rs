@@ -18,39 +18,38 @@ use crate::controller::{Code, Error, Image, security};
 use crate::level::{Level, LevelTooLow};
 use crate::named::is_default;
 
-/// A versioned capability that has one level in the whole cluster, because nodes or clients must agree on it.
+/// A feature flag as in Kafka (KIP-584), such as `group.version`. The whole cluster uses one level of each feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// The name that Kafka's tools use.
+    /// The feature's name as Kafka's tools show it, such as `group.version`.
     pub name: &'static str,
     /// The feature's lowest level that this release of Flotilla supports. Level 0 means that the feature is off.
     pub min: i16,
     pub max: i16,
-    /// The default level, which applies until the feature is set.
+    /// The level that the feature has until it is explicitly set.
     pub founded: i16,
 }
 
-/// Consumer groups that use the new rebalance protocol (KIP-848).
+/// The feature that enables Kafka's new consumer rebalance protocol (KIP-848).
 pub const GROUP_VERSION: Feature = Feature { name: "group.version", min: 0, max: 1, founded: 1 };
-/// The Kafka version reported to clients and tools: 25 is 4.0. No behaviour depends on it.
+/// Kafka's `metadata.version`, fixed at level 25, which means Kafka 4.0. It is only reported to clients and tools.
 pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min: 25, max: 25, founded: 25 };
-/// The storage level (`storage.version`), which versions the data directories, commands, rows and snapshots. It is
-/// raised when all nodes support the new level. It is never lowered, because an older release cannot read the newer
-/// formats.
+/// The *storage level*: the cluster-wide version of the formats of Raft commands, snapshots and other data on disk. It
+/// is raised when all nodes support the new level, and never lowered, because older releases cannot read newer formats.
 pub const STORAGE_VERSION: Feature =
     Feature { name: "storage.version", min: 1, max: Level::NEWEST.number(), founded: 1 };
-/// The transaction protocol. From level 2 on, a producer gets a new epoch at the end of each transaction (KIP-890). The
-/// feature is 0 below storage level 5 (`storage.version`). Flotilla serves both protocols at every level of the
-/// feature.
+/// The version of Kafka's transaction protocol that clients are told to use. At level 2, a producer gets a new epoch
+/// after each transaction (KIP-890); the older protocol is still accepted. Reported as 0 until `storage.version` is 5.
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min: 0, max: 2, founded: 2 };
-/// Share groups (KIP-932); from 2 on with dead letters (KIP-1191). It is 0 below storage level 5 (`storage.version`).
+/// Level 1 of this feature enables share groups (KIP-932), and level 2 adds their dead-letter topics (KIP-1191). The
+/// level is 0 until `storage.version` is 5.
 pub const SHARE_VERSION: Feature = Feature { name: "share.version", min: 0, max: 2, founded: 2 };
-/// The features that are reported to clients. Applying a command never reads this list, because it differs between
-/// releases.
+/// The feature flags that are reported to Kafka clients. The controller's state machine must not read this list: it
+/// differs between releases, so replicas would diverge during a rolling upgrade.
 pub const FEATURES: [Feature; 5] =
     [GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, STORAGE_VERSION, TRANSACTION_VERSION];
 
-/// The levels that were set, by feature name.
+/// The level of each feature that was explicitly set, by the feature's name, such as `group.version`.
 pub type Levels = BTreeMap<String, i16>;
 
 /// Kafka's UpdateFeatures, which changes feature levels. Either all of its updates take effect, or none does.
@@ -63,26 +62,27 @@ pub struct UpdateFeatures {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureUpdate {
     pub name: String,
-    /// The level to set the feature to.
     pub level: i16,
-    /// Whether the update may be a downgrade.
+    /// Whether the requested level may be lower than the feature's current level. Otherwise, a downgrade is rejected.
     pub may_lower: bool,
 }
 
-/// The initial settings of a new cluster that starts at storage level 4 or higher (`storage.version`).
+/// The settings that a new cluster starts with, including its `storage.version`, which must be at least 4.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstLevel {
     pub level: i16,
-    /// Security changes that take effect in the same command, so that the cluster is never unprotected.
+    /// The initial security settings, such as users. The command that initializes the cluster applies them, so that the
+    /// cluster is never unprotected.
     #[serde(default, skip_serializing_if = "is_default")]
     pub security: Vec<SecurityChange>,
-    /// Enables RabbitMQ streams. Set only if `level` is 6 or higher, because older builds cannot decode the field.
+    /// Enables RabbitMQ streams in the new cluster. Set only if the cluster starts with `storage.version` 6 or higher,
+    /// because older releases cannot decode this field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams: bool,
 }
 
 impl UpdateFeatures {
-    /// The requested level of [`STORAGE_VERSION`], if the updates include that feature.
+    /// The level that this UpdateFeatures requests for `storage.version`, or `None` if it changes only other features.
     pub fn storage_version(&self) -> Option<i16> {
         self.level_of(STORAGE_VERSION)
     }
@@ -125,15 +125,15 @@ impl Image {
         level.require(self.feature(STORAGE_VERSION))
     }
 
-    /// Whether the storage level (`storage.version`) is at least 3. Below level 3, the features of that level fall back
-    /// to an older behavior. In contrast, a command that needs level 4 or higher is rejected before it is proposed.
+    /// Whether the cluster's `storage.version` is at least 3. Code that needs version 3 checks this and otherwise keeps
+    /// its older behavior, whereas a command that needs version 4 or higher is rejected before it enters the Raft log.
     pub fn has_level3(&self) -> bool {
         self.settings.has(Level::V3)
     }
 }
 
-/// Sets the first storage level (`storage.version`) of a new cluster, and records that the cluster started at this
-/// level. Returns false and changes nothing if the cluster already has level 4 or higher, or if `level` is below 4.
+/// Sets the `storage.version` and the other settings that a new cluster starts with. Returns false and changes nothing
+/// if the cluster already has version 4 or higher, or if the requested version is below 4.
 pub(super) fn set_first_level(image: &mut Image, FirstLevel { level, security, streams }: FirstLevel) -> bool {
     if image.settings.has(Level::V4) || level < Level::V4.number() {
         return false;
@@ -148,8 +148,8 @@ pub(super) fn set_first_level(image: &mut Image, FirstLevel { level, security, s
     true
 }
 
-/// Sets feature levels, and returns one result for each update. Only `Command::Upgrade` may set `storage.version`. That
-/// command may also set the features that the new level introduces, as `flotilla cluster features finalize` does.
+/// Applies Kafka's UpdateFeatures, and returns one result for each feature. `storage.version` can be set only if
+/// `is_upgrade` is true. The same request may then set features that need the new version, such as `share.version`.
 pub(super) fn update_features(image: &mut Image, update: UpdateFeatures, is_upgrade: bool) -> Vec<Result<(), Error>> {
     let mut known = vec![GROUP_VERSION, METADATA_VERSION];
     if is_upgrade {

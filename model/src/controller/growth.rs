@@ -23,17 +23,18 @@ use crate::named::Named;
 use crate::size::stored;
 use crate::tally::Tally;
 
-/// An upper bound of the fixed size of a topic, queue, exchange, virtual host or operation, without its strings and
-/// partitions.
+/// The bytes that the size estimate allows for the fixed-size fields of one metadata object, such as a topic, queue or
+/// exchange. Names and partitions are counted separately.
 const FRAME_BYTES: usize = 256;
-/// The bytes of one replica id in a partition's `replicas`, `adding` and `removing` together, as an upper bound for a
-/// reassignment.
+/// The most bytes that one replica adds to the metadata during a reassignment: its id, of up to 9 bytes, can appear in
+/// the partition's three lists `replicas`, `adding` and `removing`.
 const REPLICA_BYTES: usize = 3 * 9;
 
-/// The bytes that a stream needs beyond those of a queue: its topic's configs, and its entry in the image's `Sections`.
+/// The extra bytes of metadata that a stream needs compared with a queue: its topic's configs, and the entry that marks
+/// it as a stream.
 const STREAM_BYTES: usize = 128;
 
-/// A view of the image that estimates its size in a snapshot, and how much a command can add to that size.
+/// Estimates the bytes that the cluster's metadata takes in a Raft snapshot, and how many bytes a command can add.
 #[derive(Clone, Copy)]
 pub struct MetadataSize<'a> {
     image: &'a Image,
@@ -46,11 +47,11 @@ impl Image {
 }
 
 impl MetadataSize<'_> {
-    /// Checks that the metadata has room for a command before it is proposed. Returns an upper bound of the bytes that
-    /// the command adds.
+    /// Checks that the metadata has room for a command, before the command enters the Raft log. Returns an upper bound
+    /// of the bytes that the command adds.
     ///
     /// # Errors
-    /// The command would exceed the size limit. The error is the outcome to return to the client.
+    /// The command would exceed the size limit. The error is the rejection to send to the client.
     pub fn admit(self, command: &Command, tally: &mut Tally) -> Result<usize, Outcome> {
         let growth = self.growth(command);
         let max = if self.is_remedy(command) { IMAGE_BYTES_LAST } else { IMAGE_BYTES_MAX };
@@ -64,8 +65,8 @@ impl MetadataSize<'_> {
         }
     }
 
-    /// Whether the command gets the higher size limit, because a cluster whose metadata is full still needs it to move
-    /// replicas, to free disk space, or to let groups consume.
+    /// Whether the command may exceed the normal size limit of the metadata, up to a higher one. A cluster at the
+    /// normal limit must still be able to move replicas, shorten retention and create `__consumer_offsets`.
     fn is_remedy(self, command: &Command) -> bool {
         let frees = |key: &str| RETENTION_KEYS.contains(&key) || key == RECLAIM_HISTORY;
         match command {
@@ -85,7 +86,7 @@ impl MetadataSize<'_> {
         }
     }
 
-    /// An upper bound of the size of the image in a snapshot. This method scans the whole image.
+    /// An upper bound of the bytes that the cluster's metadata takes in a Raft snapshot. Scans all metadata.
     pub fn stored_bytes(self) -> usize {
         let nodes: usize = self.image.nodes.values().map(|node| stored(&**node)).sum();
         let topics: usize = self.image.topics.values().map(|topic| stored(&**topic)).sum();
@@ -104,7 +105,7 @@ impl MetadataSize<'_> {
             + self.image.deleted_bytes()
     }
 
-    /// An upper bound of the bytes that the command adds if it is accepted.
+    /// An upper bound of the bytes that the command would add to the cluster's metadata.
     pub(super) fn growth(self, command: &Command) -> usize {
         match command {
             Command::CreateTopics(create) => self.topics_growth(create),
@@ -151,12 +152,12 @@ impl MetadataSize<'_> {
                 .filter(|change| change.sets_any())
                 .map(|change| FRAME_BYTES + stored(&Named(change)))
                 .sum(),
-            // The metadata stores more than the names in a migration command: epochs, and which cluster serves each
-            // consumer group. The factor 4 covers that.
+            // A command for a migration from another broker lists only the names of topics and groups, but the metadata
+            // also stores a state for each. Four times the command's size covers that.
             Command::Migrate(migrate) if migrate.0.grows() => 2 * FRAME_BYTES + 4 * stored(migrate),
             Command::Found { cluster_id, .. } => cluster_id.len(),
-            // These commands count as adding nothing, so they are always admitted. The cluster cannot work without
-            // them, and other limits bound what they store.
+            // The commands below are estimated at 0 bytes, so the metadata's size limit never rejects them. The cluster
+            // cannot work without them, and other limits, such as the maximum number of nodes, bound their data.
             Command::RegisterNode(_)
             | Command::UpdateNode(_)
             | Command::DeleteTopics(_)
@@ -216,7 +217,7 @@ impl MetadataSize<'_> {
             match (op.kind, known) {
                 (OpKind::Delete | OpKind::Subtract, Some(_)) | (OpKind::Delete, None) => 0,
                 (OpKind::Set, Some(known)) => given.saturating_sub(stored(known)),
-                // Appending to a config value can also lengthen the value's length prefix.
+                // The 4 extra bytes allow for a longer length prefix after items are appended to the config's value.
                 (OpKind::Append, Some(_)) => given + 4,
                 (_, None) => {
                     let inherited =
@@ -228,7 +229,8 @@ impl MetadataSize<'_> {
         self.entry_growth(&change.resource) + change.ops.iter().map(grows).sum::<usize>()
     }
 
-    /// The bytes of the map entry that a node, a group or a subscription gets with its first config.
+    /// The bytes that the metadata grows by, besides the config itself, when a node, a group or a client metrics
+    /// subscription gets its first config.
     fn entry_growth(self, resource: &ConfigResource) -> usize {
         match resource {
             ConfigResource::Node(node) if !self.image.settings.nodes.contains_key(node) => 2 * stored(node),
@@ -311,7 +313,8 @@ fn partition_bytes(replicas: usize) -> usize {
 fn replicas_growth(image: &Image, alter: &AlterReplicas) -> usize {
     let grows = |change: &super::ReplicaChange| match &change.to {
         Wanted::On(nodes) => {
-            // A reassignment may list each of the partition's current replicas as being removed.
+            // Count at least the partition's current replicas, because the reassignment may add each of them to the
+            // list of replicas to remove.
             let present = image.any_topic(&change.topic).and_then(|topic| topic.partition(change.index));
             nodes.len().max(present.map_or(0, |partition| partition.replicas.len())) * REPLICA_BYTES
         }
@@ -344,7 +347,8 @@ impl Vhost {
 }
 
 impl Command {
-    /// The outcome of a command that is rejected before it is proposed.
+    /// Builds the reply to a command that is rejected before it enters the Raft log. Each item of the command, such as
+    /// each topic, gets an error with the message `why`.
     pub fn refused(&self, why: &str) -> Outcome {
         let error = || Error::new(Code::PolicyViolation, why);
         let each = |count: usize| Outcome::Each((0..count).map(|_| Err(error())).collect());

@@ -46,25 +46,28 @@ use crate::shared::SharedMap;
 use crate::size::stored;
 use crate::{check, limits};
 
-/// Config values by key.
+/// Config values by name, such as `retention.ms`.
 pub type Configs = BTreeMap<String, String>;
 
-/// The dynamic configs and the other cluster-wide settings. A topic stores its own configs.
+/// The cluster's settings that can change at run time, such as broker configs, group configs and feature levels. Topic
+/// configs are stored with each topic instead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Broker configs of the whole cluster.
+    /// The dynamic broker configs that apply to every node.
     pub cluster: Configs,
-    /// Broker configs of single nodes.
+    /// The dynamic broker configs of single nodes, which override the cluster-wide values.
     pub nodes: BTreeMap<NodeId, Configs>,
-    /// The recent config changes of all resources, including topics, oldest first.
+    /// The history of recent changes to broker, topic and group configs, oldest first.
     pub changes: VecDeque<ConfigChange>,
-    /// The feature levels that were set.
+    /// The levels of the features, such as `group.version`, that were explicitly set. Other features have their
+    /// default.
     pub features: Levels,
-    /// Configs of groups and of subscriptions to client metrics; no entry is empty. Stored in [`Annotations`].
+    /// The configs of each group and client metrics subscription (KIP-714) that has any. Serde skips this field,
+    /// because a snapshot stores it separately.
     #[serde(skip)]
     pub named: Arc<BTreeMap<ConfigResource, Configs>>,
-    /// The extensible part of the metadata, which is stored with field names. Version 3 of the snapshot format stores
-    /// it last.
+    /// Users, quotas and the other metadata that is encoded with field names, so that releases can add fields. Serde
+    /// skips it here, because it is stored separately at the end of a snapshot.
     #[serde(skip)]
     pub sections: Arc<Sections>,
 }
@@ -72,16 +75,16 @@ pub struct Settings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     pub id: NodeId,
-    /// The id of the node's data directory.
+    /// The unique id of the node's data directory. It reveals a node that restarts with an empty or a different disk.
     pub store: StoreId,
     /// The node's addresses, by listener name ("kafka", "peer", "admin", ...).
     pub listeners: BTreeMap<String, Endpoint>,
     /// The node's rack, if one is configured.
     pub rack: Option<String>,
-    /// Kafka's broker epoch: the image version in which the node first registered with this data directory.
+    /// Kafka's broker epoch: the metadata version at which the node first registered with its current data directory.
     pub epoch: u64,
-    /// Increases each time this node id gets a new data directory. It is the revision in the id of the node's
-    /// controller replica, so Raft treats a node that has lost its data as a new member.
+    /// Increases each time this node id gets a new data directory. The number is part of the node's member id in the
+    /// controller's Raft group, so Raft treats a node that has lost its data as a new member.
     pub incarnation: u32,
 }
 
@@ -96,45 +99,48 @@ impl Node {
 pub struct Topic {
     pub id: TopicId,
     pub name: String,
-    /// The configs that override defaults.
+    /// The configs that are set on this topic, such as `retention.ms`. Other configs have the broker's default.
     pub configs: Configs,
-    /// The placement of each partition, in the order of the partition indexes.
+    /// The Raft group and the replicas of each partition, in partition order.
     pub partitions: Vec<Partition>,
 }
 
-/// All metadata of one version.
+/// An immutable copy of all the cluster's metadata, such as nodes, topics, queues and users, like Kafka's
+/// `MetadataImage`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Image {
     /// Kafka's cluster id. It is empty until the cluster is bootstrapped.
     pub cluster_id: String,
-    /// The number of the cluster's initial nodes, or 0 before the bootstrap. Removing nodes can lower it.
+    /// The number of nodes that the cluster started with, or 0 before it is bootstrapped. The default replication
+    /// factor assumes at least this many nodes. Removing nodes can lower the number.
     pub founders: u32,
-    /// Increases by one with each command that changes the metadata.
+    /// The metadata's version, which increases by one with each command that changes the metadata.
     pub version: u64,
     /// The registered nodes, by node id.
     pub nodes: BTreeMap<NodeId, Arc<Node>>,
-    /// Topics by name.
     pub topics: SharedMap<Arc<str>, Arc<Topic>>,
     pub settings: Arc<Settings>,
     /// The Raft group id that the next new partition gets.
     pub next_group: GroupId,
-    /// The first id of the next block of producer ids.
+    /// The lowest producer id that the controller has not allocated to a node yet.
     pub next_producer_id: i64,
-    /// The nodes that are drained or decommissioned.
+    /// The nodes that an operator has drained (they give up leaderships) or decommissioned (they also give up
+    /// replicas).
     pub duties: BTreeMap<NodeId, Duty>,
-    /// The unfinished and the recently ended operations, by id.
+    /// The rebalances, partition moves, drains and decommissions that are in progress or ended recently, by id.
     pub operations: BTreeMap<u64, Arc<Operation>>,
-    /// Nodes that were removed.
+    /// The nodes that were removed from the cluster, kept so that they cannot rejoin with their old data.
     pub retired: Arc<Retirements>,
-    /// Exchanges, queues and bindings.
+    /// The virtual hosts, with their exchanges, queues, bindings and policies.
     pub topology: Arc<Topology>,
     pub(super) indexes: Indexes,
     journal: Journal,
-    /// The most recently deleted topics, oldest first. They keep a retried creation from bringing a topic back.
+    /// The most recently deleted topics, oldest first. A delayed retry of CreateTopics is checked against this list, so
+    /// that it does not create a deleted topic again.
     deleted: Arc<VecDeque<Arc<CreatedTopic>>>,
 }
 
-/// An image without its indexes, as stored in a Raft snapshot.
+/// The cluster's metadata as a Raft snapshot stores it, without the in-memory lookup indexes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     pub cluster_id: String,
@@ -150,8 +156,8 @@ pub struct Snapshot {
     pub operations: Vec<Operation>,
     pub retired: Retirements,
     pub topology: Vec<VhostSnapshot>,
-    /// Group configs, declared arguments and virtual host metadata, present from storage level 3 on
-    /// (`storage.version`). Version 2 of the snapshot format stores them after the other fields.
+    /// Group configs, the arguments that clients declared queues with, and descriptions of virtual hosts. They are
+    /// encoded after the rest of the snapshot. `None` while `storage.version` is below 3.
     #[serde(skip)]
     pub annotations: Option<Annotations>,
 }
@@ -191,25 +197,25 @@ impl From<&Topic> for CreatedTopic {
 }
 
 impl Topic {
-    /// The placement of a partition.
+    /// The Raft group and the replicas of partition `index`, or `None` if the topic has no such partition.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         usize::try_from(index.0).ok().and_then(|index| self.partitions.get(index))
     }
 }
 
 impl Image {
-    /// Finds a topic by name, unless the topic is hidden from clients.
+    /// Finds a topic by name. Never returns `redis:strings`, the topic for Redis string keys that clients must not see.
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.any_topic(name).filter(|topic| !topic.is_hidden())
     }
 
-    /// The topics that are not hidden from clients, ordered by name.
+    /// The topics that clients may see, ordered by name: all except `redis:strings`, which stores Redis string keys.
     pub fn visible_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.values().filter(|topic| !topic.is_hidden())
     }
 
-    /// Finds a topic by name, even a [hidden](Topic::is_hidden) one. Use this only to manage replicas, never to access
-    /// records or configs.
+    /// Finds a topic by name, even `redis:strings`, which clients must not see. Use this only to manage replicas, never
+    /// to access records or configs.
     pub fn any_topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(name)
     }
@@ -218,7 +224,8 @@ impl Image {
         self.indexes.by_id.get(&id)
     }
 
-    /// The result of an earlier creation of this topic id, even if the topic was recently deleted.
+    /// The CreateTopics result for the topic with this id, if the topic exists or was recently deleted. A retried
+    /// request gets this result instead of creating the topic again.
     pub(super) fn made(&self, id: TopicId) -> Option<CreatedTopic> {
         let deleted = self.deleted.iter().find(|topic| topic.id == id).map(|topic| (**topic).clone());
         self.topic_by_id(id).map(|topic| CreatedTopic::from(&**topic)).or(deleted)
@@ -242,7 +249,7 @@ impl Image {
         Some((topic, PartitionIndex(block.first + place as i32)))
     }
 
-    /// The placement of the partition that a Raft group replicates.
+    /// The replica assignment of the partition that a Raft group replicates.
     pub fn placed(&self, group: GroupId) -> Option<&Partition> {
         let (topic, index) = self.partition_of_group(group)?;
         topic.partition(index)
@@ -274,15 +281,15 @@ impl Image {
         })
     }
 
-    /// The partitions that were created, deleted or reassigned after `version`, or whose queue or stream changed.
-    /// Returns `None` if the caller must scan all partitions: `version` is too old, a snapshot was installed, or a
-    /// policy changed.
+    /// The partitions that were created, deleted or reassigned after metadata version `version`, or whose queue or
+    /// stream changed. Returns `None` if they are unknown, for example because `version` is too old. The caller must
+    /// then check every partition.
     pub fn changed_since(&self, version: u64) -> Option<Changed> {
         self.journal.since(version)
     }
 
-    /// Records in the journal of changed partitions that the next version of the image changes the partition of
-    /// `group`. The partition must already be in the indexes.
+    /// Marks the partition of the Raft group `group` as changed in the next metadata version, so that tasks that watch
+    /// the metadata look at it again. Does nothing if the partition has not been added yet.
     pub(super) fn record_change(&mut self, group: GroupId) {
         if let Some((topic, _)) = self.partition_of_group(group) {
             let name = Arc::from(topic.name.as_str());
@@ -290,12 +297,14 @@ impl Image {
         }
     }
 
-    /// Records that the version being drafted may change any partition.
+    /// Marks every partition as possibly changed in the next metadata version, so that tasks that watch the metadata
+    /// check all of them again.
     pub(super) fn record_change_of_all(&mut self) {
         self.journal = Journal::after(self.version + 1);
     }
 
-    /// Adds a topic, or replaces the topic with the same id. Updates the indexes and the journal.
+    /// Adds a topic, or replaces the topic with the same id. Also updates the lookup indexes, and records which
+    /// partitions changed.
     pub(super) fn put_topic(&mut self, topic: Topic) {
         let topic = Arc::new(topic);
         for group in self.indexes.put(&topic) {
@@ -305,12 +314,12 @@ impl Image {
         check!(self.topics.len() == self.indexes.by_id.len(), TopicIndexesAgree, "names and ids differ");
     }
 
-    /// Removes a topic, and the queue that it stores. The ids of its Raft groups are never reused.
+    /// Removes a topic. If the topic holds the messages of a queue, removes that queue too.
     pub(super) fn remove_topic(&mut self, topic: &Topic) {
         queues::forget_queue_of(self, topic.id);
 
-        // The journal of changed partitions looks up the topic's name in the indexes, so record the changes before
-        // removing the topic.
+        // Mark the partitions as changed before removing the topic, because marking a partition looks up its topic's
+        // name.
         for partition in &topic.partitions {
             self.record_change(partition.group);
         }
@@ -336,7 +345,8 @@ impl Image {
         Some(first)
     }
 
-    /// Asserts that the indexes agree with the topics. A release build compares only their sizes, which is cheap.
+    /// Asserts that the lookup indexes by topic id and by Raft group match the list of topics. A release build compares
+    /// only their sizes, which is cheap.
     pub(super) fn check_indexes(&self) {
         let named = |(name, topic): (&Arc<str>, &Arc<Topic>)| {
             **name == *topic.name && self.indexes.by_id.contains_key(&topic.id)
@@ -366,10 +376,10 @@ impl Image {
         }
     }
 
-    /// Builds an image and its indexes from a snapshot.
+    /// Rebuilds the cluster's metadata and its lookup indexes from a Raft snapshot.
     pub(super) fn restore(mut snapshot: Snapshot) -> Self {
-        // A snapshot stores the newer fields of queues, exchanges and policies separately, in `Sections` and
-        // `Annotations`. Fill those fields in before building the topology.
+        // A snapshot stores some fields of queues, exchanges and policies separately, such as their declared arguments.
+        // Copy those fields back before building the virtual hosts.
         snapshot.settings.sections.mark_streams(&mut snapshot.topology);
         if let Some(annotations) = &snapshot.annotations {
             annotations.declared.fill(&mut snapshot.topology);
@@ -395,14 +405,15 @@ impl Image {
         strings::index_strings(&mut image);
         annotations::restore_annotations(&mut image, snapshot.annotations.unwrap_or_default());
 
-        // A snapshot does not say which partitions changed in earlier versions, so discard the changes that `put_topic`
-        // has recorded during the restore.
+        // Inserting the snapshot's topics has marked all their partitions as changed. Discard those marks, because a
+        // snapshot does not say in which version a partition really changed.
         image.journal = Journal::after(image.version);
         image
     }
 }
 
-/// Whether the consistency check after a command visits all `count` items. Only debug builds do so, up to a limit.
+/// Whether the assertions that run after each metadata change inspect all `count` items, such as topics, one by one.
+/// That is slow, so only debug builds do it, and only for a small `count`.
 pub(super) fn is_checked_in_full(count: usize) -> bool {
     cfg!(debug_assertions) && count <= limits::CHECKED_IN_FULL_MAX
 }

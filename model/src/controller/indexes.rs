@@ -10,8 +10,8 @@ use crate::check;
 use crate::ids::{GroupId, NodeId, TopicId};
 use crate::shared::SharedMap;
 
-/// A run of consecutive Raft group ids that belong to consecutive partitions of one topic. The first group id is the
-/// key in `by_group`, and `first` is the index of the first partition.
+/// Consecutive partitions of one topic whose Raft group ids are consecutive too, so that one index entry covers all of
+/// them. The entry covers `count` partitions, starting at partition `first`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupBlock {
     pub topic: TopicId,
@@ -30,18 +30,20 @@ pub(super) struct Held {
 pub(super) struct Indexes {
     pub by_id: SharedMap<TopicId, Arc<Topic>>,
     pub by_group: SharedMap<GroupId, GroupBlock>,
-    /// The numbers of replicas and preferred leaderships of each node. A node without replicas has no entry.
+    /// For each node, how many replicas it holds and how many partitions prefer it as leader. A node without replicas
+    /// has no entry.
     pub by_node: SharedMap<NodeId, Held>,
     by_collision_key: SharedMap<String, TopicId>,
 }
 
-/// Names that differ only in '.' and '_' collide in Kafka's metric names.
+/// The topic name with each '.' replaced by '_', or `None` if it has neither character. Kafka forbids two topics such
+/// as `a.b` and `a_b`, because their metrics would have the same names.
 fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
 
 impl Indexes {
-    /// The topic whose name collides with `name` when '.' and '_' count as the same character.
+    /// The existing topic whose name equals `name` if '.' and '_' count as the same character, as in `a.b` and `a_b`.
     pub fn colliding(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_id.get(self.by_collision_key.get(&collision_key(name)?)?)
     }
@@ -77,8 +79,8 @@ impl Indexes {
         }
     }
 
-    /// Indexes the Raft group of a new partition. If the group id and the partition index both continue the previous
-    /// `GroupBlock`, extends that block instead of adding one.
+    /// Records which partition a new Raft group replicates. If the topic's previous partition has the previous group
+    /// id, extends that partition's index entry instead of adding one.
     fn add_group(&mut self, group: GroupId, topic: TopicId, index: i32) {
         let before = self.by_group.range(..=group).next_back();
         if let Some((&first, &block)) = before {

@@ -14,12 +14,13 @@ use crate::ids::{PartitionIndex, TopicId};
 use crate::limits;
 
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
-/// The name of the hidden topic that stores Redis strings. No client can create a topic with this name, because Kafka
-/// allows no colon.
+/// The name of the topic that stores the keys and values of Redis commands such as SET. Kafka clients cannot see this
+/// topic, and cannot create one of the same name, because Kafka allows no colon in topic names.
 pub const STRINGS_TOPIC: &str = "redis:strings";
 const REPLICATION: &str = "offsets.topic.replication.factor";
 
-/// Whether the topic of this name is internal: clients cannot write to it, delete it or add partitions.
+/// Whether `name` is `__consumer_offsets`, the only internal topic. Clients cannot write to it, delete it or add
+/// partitions.
 pub fn is_internal(name: &str) -> bool {
     name == CONSUMER_OFFSETS
 }
@@ -30,7 +31,8 @@ pub fn has_shard_replication(name: &str) -> bool {
 }
 
 impl Topic {
-    /// Whether the topic is invisible to clients. Operators still see its replicas.
+    /// Whether this is the topic that stores Redis string keys, which Kafka clients cannot see. Operators still see its
+    /// replicas.
     pub fn is_hidden(&self) -> bool {
         self.name == STRINGS_TOPIC
     }
@@ -41,8 +43,8 @@ impl Topic {
 }
 
 impl Image {
-    /// The shard that coordinates a group, or `None` until `__consumer_offsets` exists. As in Kafka, Java's hash of the
-    /// group id selects the shard.
+    /// The partition of `__consumer_offsets` that coordinates a consumer group, or `None` until that topic exists. As
+    /// in Kafka, Java's hash of the group id selects the partition.
     pub fn shard_of(&self, group: &str) -> Option<(TopicId, PartitionIndex)> {
         let topic = self.topic(CONSUMER_OFFSETS)?;
         let count = i32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0)?;
@@ -55,8 +57,8 @@ impl Image {
         self.topic_by_id(id).is_none() && self.made(id).is_some()
     }
 
-    /// Plans the moves that add the missing replicas to the coordinator shards and to the topic of Redis strings.
-    /// Replicas are missing if these topics were created while the cluster had fewer nodes.
+    /// Plans reassignments that bring `__consumer_offsets` and the topic that stores Redis string keys up to their
+    /// replication factor. They have too few replicas if they were created while the cluster had fewer nodes.
     pub fn thin_shards(&self, terms: &Terms) -> Vec<Move> {
         let wanted = default_replication_of(self, CONSUMER_OFFSETS);
         let mut loads = None;
@@ -76,7 +78,7 @@ impl Image {
         moves
     }
 
-    /// The configured replication factor of the coordinator shards, which may exceed the number of nodes.
+    /// The value of `offsets.topic.replication.factor`, which may exceed the number of nodes.
     pub fn shard_replication(&self) -> usize {
         topics::configured_replication(self, REPLICATION)
     }
@@ -94,8 +96,8 @@ pub(super) fn default_partitions_of(image: &Image, name: &str) -> i32 {
 pub(super) fn default_replication_of(image: &Image, name: &str) -> usize {
     match has_shard_replication(name) {
         true => match topics::capped_replication(image, REPLICATION) {
-            // Round the replication factor down to an odd number: with two replicas, losing either node would stop all
-            // consumer groups.
+            // The cluster has too few nodes for the configured replication factor, so use the largest odd number that
+            // fits. With two replicas, losing either node would cost the Raft majority and stop all consumer groups.
             fewer if fewer < topics::configured_replication(image, REPLICATION) => (fewer - 1) | 1,
             all => all,
         },

@@ -15,14 +15,16 @@ pub type Changed = BTreeMap<GroupId, Arc<str>>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Journal {
-    /// The topic name of each changed partition, by the version of the change and the partition's Raft group.
+    /// One entry for each change of a partition: the key is the metadata version and the partition's Raft group id, and
+    /// the value is the topic's name.
     entries: SharedMap<(u64, GroupId), Arc<str>>,
-    /// The image version after which the journal contains every change.
+    /// Every partition change after this metadata version is recorded. Earlier changes may have been dropped.
     complete_after: u64,
 }
 
 impl Journal {
-    /// Creates an empty journal that can report only the changes after `version`.
+    /// Creates an empty record of partition changes. It cannot report changes up to and including metadata version
+    /// `version`.
     pub fn after(version: u64) -> Self {
         Journal { entries: SharedMap::default(), complete_after: version }
     }
@@ -43,7 +45,8 @@ impl Journal {
     }
 }
 
-/// All journals are equal, so that an image restored from a snapshot equals the original despite its empty journal.
+/// Comparisons ignore the record of recent partition changes. Snapshots omit that record, and metadata restored from a
+/// snapshot must still equal the original.
 impl PartialEq for Journal {
     fn eq(&self, _: &Self) -> bool {
         true

@@ -20,11 +20,13 @@ pub use change::{CheckedTopic, MigrationChange, MigrationCommand, NoteChange};
 pub struct Migration {
     pub name: String,
     pub source: MigrationSource,
-    /// Each start of `flotilla migrate run` raises the epoch, which fences the previous run.
+    /// Increases each time `flotilla migrate run` starts. Commands with an older epoch are rejected, so an earlier
+    /// process that is still running cannot change the migration.
     pub epoch: u64,
     /// The migrated topics, by their names in this cluster.
     pub topics: Arc<BTreeMap<String, MigratedTopic>>,
-    /// The cluster that serves each consumer group. A group without an entry is active at the source broker.
+    /// For each consumer group, whether its consumers use the source broker or this cluster. A group without an entry
+    /// uses the source broker.
     pub groups: Arc<BTreeMap<String, Side>>,
     pub notes: Arc<BTreeMap<String, Arc<str>>>,
     pub report: RunReport,
@@ -34,7 +36,7 @@ pub struct Migration {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationSource {
-    /// The URL of the source broker, without credentials and without a query string.
+    /// The URL of the broker that data is migrated from, without credentials and without a query string.
     pub url: String,
     /// Identifies the source broker, for example by its Kafka cluster id, and never changes during a migration. Empty
     /// if the source has no such id.
@@ -43,21 +45,22 @@ pub struct MigrationSource {
     pub only: Vec<String>,
 }
 
-/// The cluster that currently serves the clients of a topic or a consumer group.
+/// Whether the clients of a migrated topic or consumer group currently use the source broker or this cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
-    /// Clients use the source broker, and the topic in this cluster is a mirror.
+    /// Clients still use the broker that is being migrated from. This cluster only copies the topic's records from
+    /// there.
     #[default]
     Source,
     Flotilla,
-    /// A rollback has made the topic read-only in this cluster, and the source broker may still lack some of its
-    /// records.
+    /// The migration is being rolled back. The topic is read-only in this cluster, and some of its records may not have
+    /// been copied back to the source broker yet.
     Returning,
-    /// After a rollback, the topic is read-only in this cluster, and the source broker is verified to have all its
-    /// records.
+    /// The migration was rolled back. The topic is read-only in this cluster, and the source broker is verified to have
+    /// all its records.
     Returned,
-    /// The topic is leaving the migration, and becomes an ordinary topic.
+    /// The migration no longer controls the topic, which becomes an ordinary topic of this cluster.
     Released,
 }
 
@@ -65,23 +68,27 @@ pub enum Side {
 pub struct MigratedTopic {
     pub id: TopicId,
     pub side: Side,
-    /// The epoch (an image version) of the migration's last decision about this topic, such as its cutover.
+    /// The metadata version at which the topic's migration state last changed, for example when its clients were
+    /// switched to this cluster.
     pub epoch: u64,
-    /// Whether retention keeps new records until they are copied back to the source, which a rollback needs.
+    /// Whether records that clients write to this cluster are kept, despite retention, until they are copied back to
+    /// the source broker. Rolling the migration back requires this.
     pub copies_back: bool,
-    /// Whether the topic was ever cut over, so that clients could write to it in this cluster.
+    /// Whether the migration has ever opened the topic in this cluster for writes by clients.
     pub was_writable: bool,
 }
 
-/// The progress that `flotilla migrate run` last reported. In each field, `None` means unknown.
+/// The progress that `flotilla migrate run` last reported. A field that is `None` is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunReport {
     /// The number of offsets that remain to be copied from the source broker to this cluster.
     pub lag: Option<u64>,
-    /// The number of offsets that remain to be copied back from this cluster to the source broker.
+    /// The number of offsets that clients have written to this cluster and that are not yet copied back to the source
+    /// broker, as a rollback would need.
     pub lag_back: Option<u64>,
     pub remaining_seconds: Option<u64>,
-    /// One sentence for each stopped log, gap or conflict. The health report shows these sentences.
+    /// One sentence for each problem of the migration, such as a partition whose copying has stopped. The cluster's
+    /// health report shows these sentences.
     pub problems: Vec<String>,
 }
 
@@ -96,8 +103,8 @@ impl Migration {
 }
 
 impl Side {
-    /// Whether a migrated topic may change from this state to `next`. After its cutover, a topic never goes back to
-    /// copying from the source broker.
+    /// Whether a migrated topic may change from this state to `next`. Once its clients have been switched to this
+    /// cluster, a topic never goes back to copying from the source broker.
     pub fn leads_to(self, next: Self) -> bool {
         match (self, next) {
             (Self::Source | Self::Returning, Self::Flotilla)
@@ -108,7 +115,8 @@ impl Side {
         }
     }
 
-    /// The `MirrorPhase` that a topic's partitions must reach while the topic is in this state of its migration.
+    /// The mode that a migrated topic's partitions must switch to in this state: for example, copying from the source
+    /// broker, open to clients, or read-only.
     pub fn phase(self) -> MirrorPhase {
         match self {
             Self::Source => MirrorPhase::Copying,

@@ -24,7 +24,8 @@ use crate::planted::{self, Bug};
 /// The advertised address of one listener of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// A host name or an IP address. If it is empty, a client is given the address that it connected to.
+    /// The host name or IP address that clients are told to connect to. If it is empty, each client is told the address
+    /// that it has already connected to.
     pub host: String,
     pub port: u16,
 }
@@ -33,9 +34,9 @@ pub struct Endpoint {
 pub struct Registration {
     /// The node id, which is at least 1.
     pub id: NodeId,
-    /// The id of the node's data directory.
+    /// The unique id of the node's data directory. It reveals a node that restarts with an empty or a copied disk.
     pub store: StoreId,
-    /// The advertised addresses, by listener name.
+    /// The addresses at which clients and other nodes reach this node, by listener name, such as "kafka".
     pub listeners: BTreeMap<String, Endpoint>,
     pub rack: Option<String>,
 }
@@ -84,8 +85,8 @@ pub(super) fn update_node(image: &mut Image, registration: Registration) -> (boo
     (changed, Outcome::Node(result.map(|(_, epoch)| epoch)))
 }
 
-/// Registers the empty data directory of a node that lost its old one, and replaces each of its replicas with a new
-/// one.
+/// Lets a node that has lost its disk rejoin with an empty data directory. Each of its replicas gets a new Raft member
+/// id, and copies its data from the partition's other replicas.
 pub(super) fn replace_store(image: &mut Image, registration: Registration, terms: &Terms) -> (bool, Outcome) {
     let result = try_replace_store(image, registration, terms);
     (result.is_ok(), Outcome::Node(result))
@@ -99,7 +100,7 @@ fn try_replace_store(image: &mut Image, registration: Registration, terms: &Term
         return Err(Error::new(Code::NodeNotRegistered, format!("node {id} is not registered")));
     };
 
-    // If this data directory has already replaced the old one, the command is a retry and gets the same result.
+    // The node is already registered with the new data directory, so this command is a retry and gets the same result.
     if known.store == store {
         return Ok(known.epoch);
     }
@@ -110,7 +111,8 @@ fn try_replace_store(image: &mut Image, registration: Registration, terms: &Term
         return reject(format!("node {id} is already running with store {}: every node needs its own id", known.store));
     }
 
-    // Check all of the node's partitions before changing any. A new replica needs a majority to copy from.
+    // A node with an empty disk must copy its partitions from a majority of their replicas. Check that every partition
+    // has such a majority before changing any.
     let on_it = |topic: &&Arc<Topic>| topic.partitions.iter().any(|partition| partition.is_on(id));
     let topics: Vec<Arc<Topic>> = image.topics.values().filter(on_it).cloned().collect();
     if topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leaves(id)) {
@@ -137,7 +139,8 @@ fn try_replace_store(image: &mut Image, registration: Registration, terms: &Term
     Ok(epoch)
 }
 
-/// Adds or updates a node. Returns whether the image changed, and the node's epoch.
+/// Registers a node, or updates its addresses and rack. Returns whether the metadata changed, and the node's broker
+/// epoch.
 fn try_register(image: &mut Image, registration: Registration) -> Result<(bool, u64), Error> {
     registration.validate()?;
     let Registration { id, store, listeners, rack } = registration;

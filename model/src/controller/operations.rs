@@ -29,44 +29,49 @@ mod scheduler;
 pub use move_state::MoveState;
 pub use scheduler::{Round, Scheduler, Standing, TargetState};
 
-/// A long-running operation and its progress.
+/// A rebalance, partition move, drain or decommission, with its plan and progress. It is stored in the replicated
+/// metadata, so that it continues after the controller's leader changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     /// Operation ids start at 1 and are never reused.
     pub id: u64,
-    /// An idempotency token from the requester: a retry does not start a second operation.
+    /// An idempotency token from the request that started the operation. A retry with the same token gets this
+    /// operation instead of starting a second one.
     pub token: u64,
     pub kind: OperationKind,
     pub state: OperationState,
-    /// The start time, in ms since 1970.
+    /// When the operation started, in ms since 1970.
     pub started_ms: i64,
-    /// The time of the last change, in ms since 1970.
+    /// When the operation's state or progress was last updated, in ms since 1970.
     pub changed_ms: i64,
-    /// The planned moves. An ended operation keeps at most the first few.
+    /// The partition reassignments that the operation has planned. When the operation ends, the list is truncated to
+    /// save space.
     pub moves: Vec<Move>,
-    /// The indexes of the finished `moves`.
+    /// Which of the planned partition moves have finished, as positions in the list `moves`.
     pub done: BTreeSet<u32>,
-    /// The number of partition moves. For a drain, the number of partitions that the node led when the drain started.
+    /// The number of planned partition moves. When a node is drained of its leaderships, this is instead the number of
+    /// partitions that the node led at the start.
     pub total: u32,
-    /// The number of finished moves, or for a drain the number of transferred leaderships.
+    /// The number of finished partition moves or, when a node is drained, of leaderships transferred away from it.
     pub finished: u32,
-    /// The total bytes that the moves must copy.
+    /// The bytes of partition data that all planned moves together must copy to other nodes.
     pub bytes: u64,
-    /// Bytes copied by the moves that are done.
+    /// The bytes of partition data that the finished moves have copied. Moves in progress do not count.
     pub bytes_done: u64,
-    /// A text for the operator that says what the operation is waiting for, or how it ended.
+    /// A status text for the operator, such as "waiting because node 3 is down".
     pub note: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationKind {
-    /// Evens out the load of the nodes.
+    /// Moves replicas and preferred leaderships between nodes, so that each node stores and leads a similar share of
+    /// the partitions.
     Rebalance,
-    /// Moves partitions to given nodes.
+    /// Moves the replicas of specific partitions to the nodes that an operator chose.
     Move,
     /// Transfers all leaderships away from a node. The node keeps its replicas.
     Drain(NodeId),
-    /// Moves all replicas away from a node.
+    /// Moves all replicas away from a node, so that the node can be removed from the cluster.
     Decommission(NodeId),
 }
 
@@ -84,26 +89,27 @@ pub enum OperationState {
     Running,
     /// The operation starts no further partition moves until it is resumed.
     Paused,
-    /// The operation was stopped before it finished.
+    /// The operation was cancelled before it finished. Partitions that have already moved stay on their new nodes.
     Cancelled,
     Finished,
-    /// The operation ended and skipped its unfinished moves. `Operation::note` says why.
+    /// The operation gave up on some partition moves, for example because their target node stayed down.
     Failed,
 }
 
 impl OperationState {
-    /// Whether an operation in this state has ended, so that it is neither running nor paused.
+    /// Whether the operation has finished, failed or been cancelled, and so can never run again.
     pub fn is_end(self) -> bool {
         !matches!(self, OperationState::Running | OperationState::Paused)
     }
 }
 
-/// A restriction on a node. A node without a duty serves normally.
+/// How an operator has taken a node out of service: by draining it or by decommissioning it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Duty {
-    /// The node gives up its leaderships.
+    /// The node is drained, for example before a restart: it transfers its leaderships to other nodes but keeps its
+    /// replicas.
     Drained,
-    /// The node gives up its leaderships and its replicas.
+    /// The node is decommissioned: its leaderships and replicas move to other nodes, so that it can be removed.
     Leaving,
 }
 
@@ -115,25 +121,25 @@ pub enum Operate {
         moves: Vec<Move>,
         total: u32,
     },
-    /// Pauses, resumes or ends an operation.
+    /// Pauses, resumes or ends the rebalance, move, drain or decommission with this id.
     Steer {
         id: u64,
-        /// The new state of the operation.
         to: OperationState,
         note: String,
     },
     Progress(Progress),
-    /// Clears a node's duty and cancels its open drain or decommission.
+    /// Returns a drained or decommissioned node to normal service, and cancels its drain or decommission if that is
+    /// still in progress.
     Restore(NodeId),
-    /// Starts a drain even if some partitions have no other possible leader. The node keeps leading those partitions.
+    /// Starts to transfer a node's leaderships away, even if some of its partitions have no other possible leader. The
+    /// node keeps leading those partitions.
     Drain(Named<Drain>),
-    /// Lowers the number of initial nodes to the number of registered nodes, so that removed nodes stop counting toward
-    /// the default replication factor.
+    /// Lowers the recorded initial size of the cluster to the current number of nodes. Otherwise, after nodes are
+    /// removed, the default replication factor could exceed the number of nodes.
     ForgetFounders,
 }
 
-/// A request to drain a node, that is, to transfer its leaderships away. It holds the fields of [`Operate::Start`] that
-/// a drain uses.
+/// A request to drain a node, that is, to transfer its partition leaderships to other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     pub token: u64,
@@ -141,41 +147,40 @@ pub struct Drain {
     pub total: u32,
 }
 
-/// An operation to start.
 struct Start {
     token: u64,
     kind: OperationKind,
     moves: Vec<Move>,
     total: u32,
-    /// Whether a drain may start although the node has partitions that no other node can lead.
+    /// Whether draining a node of its leaderships may start although no other node can lead some of its partitions.
     may_strand: bool,
 }
 
-/// The progress of an operation, as the controller's leader reports it.
+/// An update from the controller's leader about a running rebalance or other operation, such as which partition moves
+/// have finished since the last update.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub id: u64,
-    /// The indexes of newly finished moves.
+    /// The partition moves that have finished since the last update, as positions in the operation's plan.
     pub done: BTreeSet<u32>,
-    /// The new target nodes of moves, by index. An empty list marks a move whose partition was deleted or reassigned by
-    /// another command.
+    /// New destination nodes for planned partition moves, by the move's position in the plan. An empty list means that
+    /// the move is obsolete, because its partition was deleted or reassigned by another command.
     pub changed: BTreeMap<u32, Vec<NodeId>>,
-    /// Moves to append to the plan.
+    /// Additional partition moves to append to the operation's plan.
     pub more: Vec<Move>,
-    /// For a drain: the number of leaderships transferred so far.
+    /// When a node is being drained: the number of leaderships that it has transferred to other nodes so far.
     pub handed_over: Option<u32>,
     pub note: String,
 }
 
 impl Operation {
-    /// The unfinished moves, with their indexes.
+    /// The planned partition moves that have not finished, each with its position in the plan.
     pub fn left(&self) -> impl Iterator<Item = (u32, &Move)> {
         (0..).zip(&self.moves).filter(|(place, _)| !self.done.contains(place))
     }
 
-    /// Whether this is a decommission whose node still holds a replica. That happens if a topic is created after the
-    /// controller's leader last checked the node, but before its command to finish. Always false below storage level 7
-    /// (`storage.version`).
+    /// Whether this operation decommissions a node that still holds a replica, and so must not finish. A new topic can
+    /// put a replica there after the node was last seen empty. Always false while `storage.version` is below 7.
     fn has_late_replica(&self, image: &Image) -> bool {
         image.settings.has(Level::V7) && matches!(self.kind, OperationKind::Decommission(node) if image.is_used(node))
     }
@@ -187,7 +192,8 @@ impl Operation {
         }
     }
 
-    /// Merges a progress report into the operation. A move that is reported twice counts once.
+    /// Updates the operation's plan and counters from a progress report. A partition move that is reported as finished
+    /// twice counts once.
     fn take(&mut self, progress: Progress) {
         let Progress { id: _, done, changed, more, handed_over, note } = progress;
         for (place, to) in changed {
@@ -216,7 +222,7 @@ impl Image {
         self.duties.get(&node).copied()
     }
 
-    /// The operations that have not ended, oldest first.
+    /// The rebalances, moves, drains and decommissions that are running or paused, oldest first.
     pub fn open_operations(&self) -> impl Iterator<Item = &Arc<Operation>> {
         self.operations.values().filter(|operation| !operation.state.is_end())
     }
@@ -231,7 +237,8 @@ impl Image {
     }
 }
 
-/// Applies a command for an operation. Returns the operation's id, or 0 if the command concerns no operation.
+/// Starts, updates or ends a rebalance, move, drain or decommission. Returns that operation's id, or 0 if the command
+/// affects none.
 pub(super) fn operate(image: &mut Image, operate: Operate, now_ms: i64) -> Result<u64, Error> {
     match operate {
         Operate::Start { token, kind, moves, total } => {
@@ -264,7 +271,8 @@ pub(super) fn operate(image: &mut Image, operate: Operate, now_ms: i64) -> Resul
 fn start_operation(image: &mut Image, start: Start, started_ms: i64) -> Result<u64, Error> {
     let Start { token, kind, moves, total, may_strand } = start;
 
-    // A retry carries the same token, and gets the id of the operation that the first attempt started.
+    // A retried request carries the same idempotency token, so return the id of the operation that the first attempt
+    // started.
     if let Some(known) = image.operations.values().find(|known| known.token == token) {
         return Ok(known.id);
     }
@@ -322,7 +330,8 @@ fn start_operation(image: &mut Image, start: Start, started_ms: i64) -> Result<u
     Ok(id)
 }
 
-/// Drops the oldest ended operations. The newest always stays, so that no id is reused.
+/// Limits the history of ended operations, such as finished rebalances, by dropping the oldest. The newest is always
+/// kept, because the next operation's id is derived from it.
 fn forget_operations(image: &mut Image) {
     let ended = image.operations.values().filter(|operation| operation.state.is_end());
     let ended: Vec<u64> = ended.map(|operation| operation.id).collect();
@@ -332,7 +341,8 @@ fn forget_operations(image: &mut Image) {
     }
 }
 
-/// Applies `change` to an unfinished operation. If the operation ends, truncates its list of moves to save space.
+/// Applies `change` to the running or paused operation `id`. If that ends the operation, truncates its list of planned
+/// partition moves to save space.
 fn change_operation(
     image: &mut Image,
     id: u64,
@@ -340,7 +350,8 @@ fn change_operation(
     change: impl FnOnce(&mut Operation),
 ) -> Result<u64, Error> {
     let reject = |message: String| Err(Error::new(Code::InvalidRequest, message));
-    // Below storage level 3 (`storage.version`), an ended operation keeps none of its moves.
+    // While `storage.version` is below 3, an operation that ends discards its whole list of partition moves, as older
+    // releases do.
     let kept = if image.has_level3() { limits::OPERATION_MOVES_KEPT } else { 0 };
     let Some(operation) = image.operations.get_mut(&id) else {
         return reject(format!("there is no operation {id}"));

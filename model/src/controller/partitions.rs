@@ -23,7 +23,7 @@ pub struct CreatePartitions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MorePartitions {
     pub topic: String,
-    /// The total number of partitions after the change.
+    /// The number of partitions that the topic should have in total, including its existing ones.
     pub count: i32,
     /// The nodes of each new partition, if the client chooses them. With `None`, the controller chooses.
     pub assignments: Option<Vec<Vec<NodeId>>>,
@@ -43,8 +43,8 @@ fn grow_topic(image: &mut Image, more: &MorePartitions, loads: &mut Loads) -> Re
     let replication = topic.partitions.first().map_or(1, |partition| partition.wanted().count());
     let placed = match &more.assignments {
         None => {
-            // Place the replicas on a copy of the node loads, so that a failure leaves the loads correct for the
-            // command's other topics.
+            // Work on a copy of the per-node replica counts. If this topic cannot be placed, its replicas then do not
+            // count when the request's other topics are placed.
             let mut draft = loads.clone();
             let placed = draft.place(added, replication)?;
             *loads = draft;

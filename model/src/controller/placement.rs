@@ -21,13 +21,13 @@ use crate::ids::NodeId;
 use crate::level::Level;
 use crate::limits;
 
-/// The inputs of replica placement that only the controller's leader knows, such as the dead nodes. The leader attaches
-/// them to the command.
+/// The inputs of replica placement that are not in the replicated metadata, such as which nodes are dead. The
+/// controller's leader attaches them to a command, so that every replica of the controller computes the same placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// The nodes that the leader considers dead. Unregistered ids are ignored.
+    /// The nodes that the controller's leader considers dead, and that new replicas therefore avoid.
     pub dead: BTreeSet<NodeId>,
-    /// The most replicas that placement puts on one node. [`limits::REPLICAS_PER_NODE_MAX`] applies as well.
+    /// The configured maximum number of replicas on one node. The built-in maximum applies if it is lower.
     pub replicas_per_node_max: u32,
 }
 
@@ -40,31 +40,33 @@ impl Default for Terms {
 /// The commands that place replicas, or depend on which nodes are alive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placing {
-    /// Kafka's CreateTopics, and auto-creation.
+    /// Creates topics, either for Kafka's CreateTopics or automatically because a client used a missing topic.
     CreateTopics(CreateTopics),
     CreatePartitions(CreatePartitions),
-    /// Kafka's AlterPartitionReassignments.
+    /// Moves partitions to other nodes, as Kafka's AlterPartitionReassignments does.
     AlterReplicas(AlterReplicas),
-    /// Registers the empty data directory of a node that has lost its previous one.
+    /// Lets a node that has lost its disk rejoin with an empty data directory.
     ReplaceStore(Registration),
     /// Removes a node that is decommissioned and dead.
     RemoveNode(NodeId),
-    /// A change of the topology, which may create the topic of a queue.
+    /// Changes a virtual host, exchange, queue or binding. A new queue needs replicas, because a topic stores its
+    /// messages.
     Topology(Box<TopologyCommand>),
 }
 
 #[derive(Clone, Debug, Default)]
 struct Load {
     dead: bool,
-    /// The node is decommissioned, so even a dead node is a better choice. Set from storage level 7 on
-    /// (`storage.version`).
+    /// The node is being decommissioned, so it gets a new replica only if no other node, not even a dead one, can take
+    /// it. Always false while `storage.version` is below 7.
     is_last_resort: bool,
     replicas: usize,
     leaders: usize,
     rack: Option<String>,
 }
 
-/// How many replicas and preferred leaders each registered node has, and may have.
+/// For each node, how many replicas it holds and how many partitions prefer it as leader. New replicas go to the nodes
+/// with the lowest numbers.
 #[derive(Clone, Debug)]
 pub(super) struct Loads {
     nodes: BTreeMap<NodeId, Load>,
@@ -89,7 +91,7 @@ impl Loads {
         loads
     }
 
-    /// Adds one partition's replicas to the loads. The first node is the preferred leader.
+    /// Counts one more replica on each of the given nodes, and one more preferred leadership on the first of them.
     pub(super) fn add(&mut self, replicas: &[NodeId]) {
         for (place, node) in replicas.iter().enumerate() {
             self.add_to(*node, Held { replicas: 1, leaders: usize::from(place == 0) });
@@ -141,8 +143,8 @@ impl Loads {
         Ok(chosen)
     }
 
-    /// Adds nodes to a partition's `chosen` nodes until there are `replication` of them, of which at most `dead_max`
-    /// are dead.
+    /// Extends `chosen`, the nodes of a partition's replicas, to `replication` nodes. Picks a dead node only while
+    /// fewer than `dead_max` of the chosen nodes are dead.
     pub(super) fn fill(
         &self,
         mut chosen: Vec<NodeId>,
@@ -176,7 +178,8 @@ impl Loads {
         self.nodes.get(&node).is_some_and(|load| load.dead)
     }
 
-    /// Checks replicas that a client chose itself.
+    /// Validates a partition's replica assignment that a client specified: the nodes must be distinct, registered,
+    /// below their replica limit, and not all dead.
     pub(super) fn check_manual(&self, replicas: &[NodeId], replication: usize) -> Result<(), Error> {
         let reject = |message: String| Err(Error::new(Code::InvalidReplicaAssignment, message));
         if replicas.is_empty() {
@@ -208,7 +211,8 @@ impl Loads {
         Ok(())
     }
 
-    /// Checks the target `nodes` of a reassignment. `known` are the partition's current nodes.
+    /// Validates a reassignment from the nodes `known` to `nodes`. A majority of `nodes` must be alive, and each added
+    /// node must be alive and below its replica limit.
     pub(super) fn check_wanted(&self, nodes: &[NodeId], known: &[NodeId]) -> Result<(), Error> {
         let reject = |message: String| Err(Error::new(Code::InvalidReplicaAssignment, message));
         let old = |node: &NodeId| known.contains(node);

@@ -29,12 +29,13 @@ use crate::ids::{GroupId, NodeId, ReplicaId};
 
 pub use survey::{LogPosition, NodeSurvey, RecoveryRecord, StoredReplica, Survey};
 
-// The lost nodes may have continued as a majority of their own. A recovery therefore advances each counter below by
-// more than those nodes can have used.
-/// The number of Raft indexes that a recovery skips in the controller and in a coordinator shard, whose commands use
-/// the index as a version.
+// The lost nodes may have kept running as a majority of their own, and used ids and Raft terms that the survivors
+// never saw. A recovery therefore advances each counter below by more than those nodes can have used.
+/// The number of log indexes that a disaster recovery skips in the Raft groups of the controller and of
+/// `__consumer_offsets`. These groups use log indexes as version numbers, which must never repeat.
 pub const INDEXES_SKIPPED: u64 = 1 << 30;
-/// Raft terms skip less than the other counters, because they serve as Kafka's leader epochs, which have only 31 bits.
+/// How far a disaster recovery advances a Raft term, to exceed any term that the lost nodes reached. The step is small
+/// because terms serve as Kafka's leader epochs, which have only 31 bits.
 const TERMS_SKIPPED: u64 = 100_000;
 const VERSIONS_SKIPPED: u64 = 1 << 30;
 const GROUPS_SKIPPED: u32 = 1 << 20;
@@ -42,7 +43,7 @@ const REVISIONS_SKIPPED: u32 = 10_000;
 const INCARNATIONS_SKIPPED: u32 = 1_000;
 const PRODUCER_IDS_SKIPPED: i64 = 1 << 30;
 
-/// Why a recovery must not start.
+/// Why a disaster recovery must not start, for example because a node that the operator named as lost is still running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     #[error("the cluster has never had a node {0}: check the list of lost nodes")]
@@ -59,63 +60,68 @@ pub enum PlanError {
     NotRegistered(NodeId),
 }
 
-/// The plan of a recovery: the nodes to remove, the outcome of each affected partition, and the recovered metadata.
+/// The plan for continuing a cluster without its permanently lost nodes: which nodes to remove, what happens to each
+/// affected partition, and the resulting metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The nodes to remove. Nodes that were already removed are left out.
+    /// The permanently lost nodes that the recovery removes from the cluster, except those that were already removed.
     pub lost: BTreeSet<NodeId>,
     pub survivors: BTreeSet<NodeId>,
     /// Whether the recovery has anything to do. False if an earlier recovery has already done all the work.
     pub is_needed: bool,
-    /// The affected partitions, in the order of their Raft groups.
+    /// What the recovery does to each partition that it affects, ordered by Raft group id.
     pub logs: Vec<LogPlan>,
     pub installation: Installation,
     pub metadata: Snapshot,
 }
 
-/// The recovery plan for one partition.
+/// How one partition continues after nodes are permanently lost: from which replica's log, and on which nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPlan {
     pub group: GroupId,
     pub outcome: LogOutcome,
-    /// The replica from whose log the partition continues. `None` if the partition is deleted.
+    /// The replica whose log the partition keeps after the recovery. `None` if the recovery deletes the partition.
     pub source: Option<ReplicaId>,
-    /// The nodes that hold the partition once it is repaired.
+    /// The nodes that hold the partition's replicas after its lost replicas have been replaced.
     pub nodes: Vec<NodeId>,
-    /// The nodes whose damaged replicas are deleted although they may hold the last copy of some entries.
+    /// The nodes whose damaged replica of this partition the recovery deletes, although that replica may hold log
+    /// entries that no other surviving replica has.
     pub discarded: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogOutcome {
-    /// A majority survives, so no acknowledged write is lost.
+    /// A majority of the partition's replicas survives, so no acknowledged write is lost.
     Intact,
-    /// The log continues from the most up-to-date survivor, and may lack its last writes.
+    /// The partition has lost its majority. It continues from the most up-to-date surviving replica, so its latest
+    /// acknowledged writes may be lost.
     Forced,
-    /// No survivor can read the log, so it restarts empty.
+    /// No surviving node has a readable copy of the partition, so it restarts empty and all its records are lost.
     Empty,
-    /// The log belongs to an exclusive queue of a lost node.
+    /// The partition is deleted, because it stored an exclusive queue whose client was connected to a lost node.
     Deleted,
 }
 
-/// The Raft state of the recovered controller, and the Raft groups that the recovery affects. Every surviving node
-/// installs this together with the recovered metadata.
+/// What every surviving node stores, besides the metadata, to restart the controller after a disaster recovery: the
+/// controller's new Raft membership and log position, and which Raft groups may have lost data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installation {
-    /// The last log id of the controller's snapshot.
+    /// The Raft term and index of the snapshot from which the recovered controller starts.
     pub last: LogPosition,
     pub voters: BTreeSet<ReplicaId>,
     pub learners: BTreeSet<ReplicaId>,
-    /// The Raft groups that have lost their majority, and so may have lost writes. See [`RecoveryRecord::forced`].
+    /// The Raft groups that have lost their majority, and so may have lost writes. Each maps to the lowest term that a
+    /// leader can have after the recovery.
     pub forced: BTreeMap<GroupId, u64>,
-    /// The Raft groups that restart with an empty log. See [`RecoveryRecord::emptied`].
+    /// The Raft groups that restart with an empty log, because no surviving node has a readable copy.
     pub emptied: BTreeSet<GroupId>,
-    /// The Raft groups on surviving disks that the metadata does not know. See [`RecoveryRecord::unknown`].
+    /// The Raft groups that have data on a surviving disk but are missing from the recovered metadata, for example
+    /// because they were created later. Their data is kept.
     pub unknown: BTreeSet<GroupId>,
 }
 
-/// A replica that the recovery makes the only voter of its partition, by writing a membership entry with the Raft term
-/// `term`.
+/// A surviving replica of a partition that has lost its majority. The recovery makes this replica the only voter, by
+/// writing a membership entry with the Raft term `term` to its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForcedReplica {
     pub group: GroupId,
@@ -124,11 +130,11 @@ pub struct ForcedReplica {
 }
 
 impl Plan {
-    /// Plans the removal of the `named` nodes. `image` is the metadata of [`Survey::newest_metadata`], and `survey`
-    /// covers the nodes of [`Survey::survivors`].
+    /// Plans how the cluster continues without the nodes that the operator has `named` as lost. `image` is the newest
+    /// metadata that any surviving node has, and `survey` lists the replicas on the surviving nodes' disks.
     ///
     /// # Errors
-    /// See [`PlanError`].
+    /// A named node is unknown or still running, or a surviving node does not run with its registered data directory.
     pub fn new(image: &Image, named: &BTreeSet<NodeId>, survey: &Survey) -> Result<Self, PlanError> {
         let survivors = survey.survivors(image, named);
         let lost: BTreeSet<NodeId> = image.nodes.keys().copied().filter(|node| !survivors.contains(node)).collect();
@@ -165,9 +171,9 @@ impl Plan {
         Ok(Self { lost, survivors, is_needed, logs, installation, metadata: recovered.snapshot() })
     }
 
-    /// Selects the replicas that become the only voters of their partitions. `survey` lists the replicas on the
-    /// surviving disks, and must be taken after the recovered metadata was installed. A partition gets such a voter
-    /// only if it lacks a majority both in this survey and in the survey that the plan was made from.
+    /// For each partition that has lost its majority, selects the surviving replica that becomes its only voter.
+    /// `survey` must list the replicas on disk after the recovered metadata was installed. A partition that can elect a
+    /// leader by then is skipped.
     pub fn forced_replicas(&self, survey: &Survey) -> Vec<ForcedReplica> {
         let mut forced = Vec::new();
         for log in self.logs.iter().filter(|log| log.outcome != LogOutcome::Intact) {
@@ -210,7 +216,8 @@ fn check_nodes(
     Ok(())
 }
 
-/// Deletes the exclusive queues of the dead nodes, and cancels the operations that involve those nodes.
+/// Deletes the exclusive queues of clients that were connected to the lost nodes, and cancels the rebalances and other
+/// operations that involve those nodes.
 fn release_nodes(image: &mut Image, terms: &Terms) {
     let vhosts: Vec<String> = image.topology.vhosts.iter().map(|(name, _)| name.to_string()).collect();
     for vhost in vhosts {
@@ -270,7 +277,7 @@ fn plan_controller(
     Installation { last, voters, learners, forced, emptied: BTreeSet::new(), unknown: survey.unknown(image) }
 }
 
-/// Removes the dead nodes, which hold no replica any more.
+/// Removes the lost nodes from the metadata. Their replicas must already have been reassigned to surviving nodes.
 fn retire_nodes(image: &mut Image, terms: &Terms) {
     for &node in &terms.dead {
         if let Some(registered) = image.nodes.get_mut(&node) {
@@ -283,8 +290,8 @@ fn retire_nodes(image: &mut Image, terms: &Terms) {
     image.founders = image.founders.min(image.nodes.len() as u32);
 }
 
-/// Advances the next Raft group id, the image version and the next producer id beyond every value that the lost nodes
-/// may have used.
+/// Advances the next Raft group id, the metadata version and the next producer id beyond every value that the lost
+/// nodes may have used.
 fn skip_ids(image: &mut Image, unknown: &BTreeSet<GroupId>) {
     let highest = unknown.last().map_or(image.next_group, |group| image.next_group.max(*group));
     image.next_group = GroupId(highest.0.saturating_add(GROUPS_SKIPPED));

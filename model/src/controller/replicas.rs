@@ -23,29 +23,32 @@ use crate::controller::{Code, Error, Image, Topic};
 use crate::ids::{GroupId, NodeId, PartitionIndex, ReplicaId};
 use crate::planted::{self, Bug};
 
-/// Placement of one partition.
+/// A partition's replica assignment: its Raft group, the nodes that hold it, and any reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
     /// The Raft group that replicates the partition.
     pub group: GroupId,
-    /// The version of this placement. It starts at 1, and increases with every requested change of the replicas.
+    /// The version of the partition's replica assignment. It starts at 1, and increases with every requested
+    /// reassignment.
     pub revision: u32,
-    /// Every replica: the preferred leader, then the other target replicas, then the replicas being removed.
+    /// All replicas of the partition. The preferred leader comes first, and those that a reassignment is removing come
+    /// last.
     pub replicas: Vec<ReplicaId>,
-    /// The replicas added since the last finished change.
+    /// The replicas that the reassignment in progress adds (Kafka's `addingReplicas`).
     pub adding: BTreeSet<ReplicaId>,
-    /// The replicas that are dropped when the change finishes.
+    /// The replicas that are dropped when the reassignment in progress finishes (Kafka's `removingReplicas`).
     pub removing: BTreeSet<ReplicaId>,
-    /// Whether a change is in progress. A cancelled change stays in progress until the leader reports, since the leader
-    /// may already have changed the membership.
+    /// Whether a reassignment is in progress. After a cancellation, this stays true until the partition's leader
+    /// reports the original voters, because the leader may already have changed the Raft membership.
     pub is_changing: bool,
-    /// Whether a reassignment has ever finished. Until then, the initial replicas may still have to bootstrap the
-    /// group.
+    /// Whether a reassignment of this partition has ever finished, which proves that its Raft group has started. Until
+    /// then, the initial replicas may still have to bootstrap the group.
     pub is_settled: bool,
 }
 
 impl Partition {
-    /// A new partition on `nodes`.
+    /// The replica assignment of a new partition: one replica on each of `nodes`, of which the first is the preferred
+    /// leader.
     pub fn new(group: GroupId, nodes: &[NodeId]) -> Self {
         let replicas = nodes.iter().map(|node| ReplicaId::new(*node, 1)).collect();
         let (adding, removing) = (BTreeSet::new(), BTreeSet::new());
@@ -58,12 +61,13 @@ impl Partition {
         distinct(self.replicas.iter().copied())
     }
 
-    /// The target replicas: all replicas of the partition except those that are being removed.
+    /// The replicas that the partition will have when its reassignment finishes, or all replicas if none is in
+    /// progress.
     pub fn wanted(&self) -> impl Iterator<Item = ReplicaId> {
         self.replicas.iter().copied().filter(|replica| !self.removing.contains(replica))
     }
 
-    /// The replicas from before the reassignment in progress. Making them the targets cancels the reassignment.
+    /// The replicas that the partition had before the reassignment in progress, and returns to if that is cancelled.
     pub fn before(&self) -> impl Iterator<Item = ReplicaId> {
         self.replicas.iter().copied().filter(|replica| !self.adding.contains(replica))
     }
@@ -73,17 +77,20 @@ impl Partition {
         self.replicas.iter().any(|replica| replica.node() == node)
     }
 
-    /// The replica that `node` should run. If the node has two, this is the newer one, which replaces the broken one.
+    /// The partition's replica on `node`. While a broken replica is being rebuilt, the node is listed with both the old
+    /// and the new replica id, and the new one is returned.
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.replicas.iter().copied().filter(|replica| replica.node() == node).max()
     }
 
-    /// The replicas that bootstrap the partition's Raft group, or `None` once a reassignment has finished.
+    /// The initial voters with which the partition's Raft group is bootstrapped. `None` once a reassignment has
+    /// finished, because the group then certainly exists.
     pub fn founders(&self) -> Option<Vec<ReplicaId>> {
         (!self.is_settled).then(|| self.before().filter(|replica| replica.revision() == 1).collect())
     }
 
-    /// Sets the target replicas. The other replicas stay until the change finishes.
+    /// Starts a reassignment to the replicas `wanted`. The partition's other replicas are marked for removal, but stay
+    /// until the reassignment finishes.
     fn want(&mut self, wanted: Vec<ReplicaId>) {
         let before: BTreeSet<ReplicaId> = self.before().collect();
         let others: Vec<ReplicaId> = self.replicas.iter().copied().filter(|old| !wanted.contains(old)).collect();
@@ -94,7 +101,8 @@ impl Partition {
         self.revision += 1;
     }
 
-    /// The id of a new replica on `node`, which carries the next revision of the partition's placement.
+    /// The Raft member id for a new replica on `node`. It includes the next version number of the partition's
+    /// assignment, so it differs from the id of every earlier replica on that node.
     fn fresh(&self, node: NodeId) -> ReplicaId {
         let revision = if planted::is(Bug::ReplicaIdReused) { 1 } else { self.revision + 1 };
         let replica = ReplicaId::new(node, revision);
@@ -103,13 +111,14 @@ impl Partition {
         replica
     }
 
-    /// The target replicas for `nodes`: a node's existing replica, or else a new one.
+    /// One replica id for each of `nodes`: the id of the partition's replica on that node, or a new id if it has none
+    /// there.
     fn on(&self, nodes: &[NodeId]) -> Vec<ReplicaId> {
         nodes.iter().map(|node| self.replica_on(*node).unwrap_or_else(|| self.fresh(*node))).collect()
     }
 
-    /// Replaces the target replica on `node` with a new replica on the same node. Returns false if `node` is not a
-    /// target.
+    /// Starts to rebuild the partition's replica on `node`, by replacing it with an empty replica that has a new Raft
+    /// member id. Returns false if the node has no replica, or only one that is being removed.
     pub(super) fn renew(&mut self, node: NodeId) -> bool {
         let mut wanted: Vec<ReplicaId> = self.wanted().collect();
         let Some(replica) = wanted.iter_mut().find(|replica| replica.node() == node) else { return false };
@@ -118,15 +127,15 @@ impl Partition {
         true
     }
 
-    /// Whether the replicas from before the reassignment keep a majority without `node`, and without the replicas that
-    /// are being rebuilt.
+    /// Whether the partition keeps a majority if its replica on `node` is lost. Replicas that are still being added or
+    /// rebuilt do not help to form that majority.
     pub(super) fn outlives(&self, node: NodeId) -> bool {
         let is_there = |replica: &ReplicaId| self.replica_on(replica.node()) == Some(*replica);
         let others = self.before().filter(|replica| replica.node() != node && is_there(replica));
         others.count() > self.before().count() / 2
     }
 
-    /// Whether `node` holds a replica but is not among the targets.
+    /// Whether a reassignment in progress is moving the partition off `node`.
     pub(super) fn leaves(&self, node: NodeId) -> bool {
         self.is_on(node) && self.wanted().all(|replica| replica.node() != node)
     }
@@ -154,7 +163,7 @@ pub struct AlterReplicas {
 pub struct ReplicaChange {
     pub topic: String,
     pub index: PartitionIndex,
-    /// If given, the change is rejected unless the placement has this revision.
+    /// If set, the reassignment is rejected unless the partition's replica assignment still has this version number.
     pub revision: Option<u32>,
     pub to: Wanted,
 }
@@ -162,23 +171,26 @@ pub struct ReplicaChange {
 /// The requested change of a partition's replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wanted {
-    /// One replica on each of these nodes, the preferred leader first. Replaces a change in progress.
+    /// Moves the partition to these nodes, of which the first becomes the preferred leader. Supersedes any reassignment
+    /// in progress.
     On(Vec<NodeId>),
-    /// Cancels the change in progress.
+    /// Cancels the reassignment in progress, so that the partition returns to its previous replicas.
     Before,
     /// Replaces the broken replica on this node with a new replica on the same node.
     Renewed(NodeId),
 }
 
-/// A partition's leader reports its committed voters. If they are the target replicas, the change finishes. Otherwise
-/// nothing changes, and the reply names the image version that the leader must wait for.
+/// A partition's leader tells the controller the committed voters of its Raft group. If they are the replicas that the
+/// reassignment asked for, the reassignment finishes. Otherwise, the leader must catch up to the metadata version in
+/// the reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportReplicas {
-    /// The partition's Raft group.
     pub group: GroupId,
-    /// The placement revision that the leader acted on.
+    /// The version of the partition's replica assignment that its leader acted on. A report for an outdated version is
+    /// ignored.
     pub revision: u32,
-    /// The committed voters. The leader reports only when the group has no other members.
+    /// The voters in the committed membership of the partition's Raft group. The leader reports them only when the
+    /// group has no other members, such as learners.
     pub voters: BTreeSet<ReplicaId>,
 }
 
@@ -213,7 +225,8 @@ fn alter_partition(
             }
             let wanted = partition.on(nodes);
 
-            // A repeated request keeps the revision, so that it does not invalidate the leader's report.
+            // The same reassignment was already requested. Keep the assignment's version number, or the controller
+            // would ignore the partition leader's report that the reassignment is done.
             if partition.wanted().eq(wanted.iter().copied()) {
                 return Ok(());
             }
@@ -245,7 +258,7 @@ fn alter_partition(
     Ok(())
 }
 
-/// Stores the new placement of one partition in the image.
+/// Replaces the replica assignment of one partition in the cluster's metadata.
 pub(super) fn put_partition(image: &mut Image, topic: &Topic, index: PartitionIndex, partition: Partition) {
     let holders: BTreeSet<&ReplicaId> = partition.replicas.iter().collect();
     check!(holders.len() == partition.replicas.len(), PlacementDistinct, "{partition:?}");
@@ -256,7 +269,8 @@ pub(super) fn put_partition(image: &mut Image, topic: &Topic, index: PartitionIn
     image.put_topic(changed);
 }
 
-/// Finishes a reassignment if the leader reports the target replicas for the current revision. Returns whether it did.
+/// Finishes a partition's reassignment if its leader reports exactly the requested replicas as voters, for the current
+/// version of the assignment. Returns whether the reassignment finished.
 pub(super) fn report_replicas(image: &mut Image, report: &ReportReplicas) -> bool {
     let Some((topic, index)) = image.partition_of_group(report.group) else { return false };
     let (topic, Some(partition)) = (topic.clone(), topic.partition(index)) else { return false };

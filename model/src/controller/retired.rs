@@ -16,32 +16,34 @@ use crate::check;
 use crate::ids::{NodeId, StoreId};
 use crate::limits::RETIRED_NODES_KEPT;
 
-/// One removed node.
+/// A node that was removed from the cluster, recorded so that it cannot rejoin with its old data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retired {
     pub node: NodeId,
-    /// The id of the node's last data directory.
+    /// The id of the data directory that the node had when it was removed.
     pub store: StoreId,
-    /// The node's last incarnation, a number that increases each time the node id gets a new data directory.
+    /// A counter that increases each time the node id gets a new data directory, as it stood when the node was removed.
     pub incarnation: u32,
 }
 
 /// The record of removed nodes, which keeps them from returning with their old data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retirements {
-    /// The latest removals, oldest first.
+    /// The most recently removed nodes, oldest first. The list is bounded.
     known: VecDeque<Retired>,
-    /// The highest incarnation (`Node::incarnation`) among the old removals that were dropped from `known`.
+    /// An upper bound of the incarnation (a node id's count of data directories) of every removed node that no longer
+    /// fits in `known`. Unlisted node ids start above this number, so that no Raft member id is reused.
     forgotten: u32,
 }
 
 impl Retirements {
-    /// Whether this data directory was removed with its node.
+    /// Whether `node` was removed from the cluster while it had the data directory `store`, and so must not rejoin with
+    /// it.
     pub fn has(&self, node: NodeId, store: StoreId) -> bool {
         self.known.iter().any(|retired| (retired.node, retired.store) == (node, store))
     }
 
-    /// The ids of the latest removed nodes.
+    /// The ids of the nodes that were most recently removed from the cluster.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.known.iter().map(|retired| retired.node)
     }
@@ -51,8 +53,8 @@ impl Retirements {
         self.known.iter().any(|retired| retired.node == node)
     }
 
-    /// The incarnation for a new node with this id. The number is higher than that of any removed node with the same
-    /// id, so Raft treats the node as a new member.
+    /// The number that distinguishes a newly joining node from all removed nodes that had the same node id. It is
+    /// higher than theirs, so the controller's Raft group treats the node as a new member.
     pub(super) fn next_incarnation(&self, node: NodeId) -> u32 {
         let known = self.known.iter().filter(|retired| retired.node == node).map(|retired| retired.incarnation);
         known.max().unwrap_or(self.forgotten) + 1
@@ -71,7 +73,8 @@ impl Retirements {
 }
 
 impl Image {
-    /// The reasons why `node` cannot be removed. Does not check the controller's voters, which the image lacks.
+    /// The reasons why `node` cannot be removed from the cluster, such as "the node holds 3 replica(s)". The caller
+    /// must check separately whether the node is still a voter of the controller.
     pub fn stands_against_removal(&self, node: NodeId, is_dead: bool) -> Vec<String> {
         let mut against = Vec::new();
         if !is_dead {

@@ -1,11 +1,12 @@
-//! The extensible part of the image, with one *section* for each subject (ADR 019).
+//! The part of the cluster's metadata to which releases can add fields, such as users and quotas (ADR 019). Each field
+//! is called a *section*.
 //!
-//! The rest of the image is encoded by position, so it cannot gain fields. The sections are encoded with field names,
-//! and a field that has its default value is omitted. An older release can thus read the snapshot until the field is
-//! used.
+//! The rest of the metadata is encoded by position, so it cannot gain fields. Sections are encoded with their names,
+//! and a section that has its default value is omitted. An older release can thus read a snapshot until a section that
+//! it does not know is used.
 //!
-//! Invariant: only commands of storage level 4 or above (`storage.version`) change the sections, so snapshots of lower
-//! levels lose nothing.
+//! Invariant: sections change only from `storage.version` 4 on, so older snapshot formats, which omit them, lose
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,26 +20,30 @@ use super::security::Security;
 use super::topology::{Origin, SubjectStream};
 use crate::named::is_default;
 
-/// The extensible part of the metadata, with one field for each subject, such as security or quotas. Snapshots,
-/// backups, digests and the size of the image include every field.
+/// The metadata that is stored with field names, so that releases can add fields: for example, users and quotas. A new
+/// field is automatically included in snapshots and backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sections {
-    /// The storage level (`storage.version`) at which the cluster was bootstrapped, or `None` if that level was below
-    /// 4.
+    /// The `storage.version` that the cluster was created with, or `None` if that was below 4. Some config defaults
+    /// depend on it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub founded_at: Option<i16>,
-    /// The virtual host and name of each policy whose delivery limit does not apply to classic queues.
+    /// The RabbitMQ policies whose `delivery-limit` does not apply to classic queues, as pairs of virtual host and
+    /// policy name.
     #[serde(default, skip_serializing_if = "is_default")]
     pub policies_sparing_classic: BTreeSet<(String, String)>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub security: Arc<Security>,
-    /// The protocol that created each stream, by the stream's Raft group id. A queue without an entry is not a stream.
+    /// The protocol, such as AMQP or NATS, that created each stream, by the stream's Raft group id. Streams are stored
+    /// as queues, and an entry here is what marks a queue as a stream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams: Arc<BTreeMap<u32, Origin>>,
-    /// Whether declaring a new queue of the type `stream` creates a stream, and not an ordinary queue.
+    /// Whether an AMQP declaration with `x-queue-type: stream` creates a RabbitMQ stream. Otherwise, it creates an
+    /// ordinary queue.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams_enabled: bool,
-    /// The subjects and limits of the NATS streams and of the log of Redis strings, by Raft group id.
+    /// The subjects and retention limits of each NATS JetStream stream, by Raft group id. The partition that stores
+    /// Redis string keys has an entry too, because it is implemented as such a stream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub subject_streams: Arc<BTreeMap<u32, Arc<SubjectStream>>>,
     /// The settings of the archive (the continuous backup), or `None` until it is first turned on. Requires storage
@@ -54,11 +59,12 @@ pub struct Sections {
     pub migrations: BTreeMap<String, Arc<Migration>>,
 }
 
-/// How often the archive gets a restore point, and how long it keeps them. The archive's location is a node setting.
+/// The settings of the continuous backup: how often it creates a restore point, and how long it keeps each. The
+/// backup's location is configured on each node instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveSettings {
-    /// Turning the archive off keeps the other fields. Otherwise, turning it on again would delete restore points
-    /// according to the default retention.
+    /// Whether the continuous backup runs. Turning it off keeps its other settings, so that turning it on again does
+    /// not fall back to the default retention and delete older restore points.
     pub is_on: bool,
     pub every_ms: u64,
     pub keep_ms: u64,
@@ -75,7 +81,7 @@ impl Image {
     }
 }
 
-/// Stores the archive settings, and returns whether they changed.
+/// Stores the settings of the continuous backup, and returns whether they changed.
 pub(super) fn set_archive(image: &mut Image, settings: ArchiveSettings) -> bool {
     let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
     sections.archive.replace(settings) != Some(settings)

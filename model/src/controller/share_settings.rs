@@ -1,5 +1,6 @@
-//! The settings of a share group, read from its configs and the cluster's defaults. They are the same on every node, so
-//! that a partition's rules do not change with its leader.
+//! The settings of a Kafka share group (KIP-932), such as its lock duration and delivery limit. They come from the
+//! group's configs and the cluster-wide defaults, never from one node's configs, so they do not change when a partition
+//! gets a new leader.
 
 use crate::config::share::{
     DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, OFFSET_RESET, ORDERED_BY, OffsetReset, PINS,
@@ -18,12 +19,12 @@ pub struct ShareSettings {
     pub reset: OffsetReset,
     pub lock_ms: i64,
     pub delivery_limit: u32,
-    /// The most records that the group may have locked in one partition.
+    /// The most records of one partition that the share group's consumers may hold unacknowledged at a time.
     pub locks_max: u64,
     pub reads_uncommitted: bool,
     pub can_renew: bool,
-    /// The group's configured dead-letter topic, even if that topic does not exist or does not accept dead letters. See
-    /// [`EffectiveConfigs::takes_share_letters`].
+    /// The topic that is configured to receive the share group's dead letters. It is not checked here whether that
+    /// topic exists and accepts them.
     pub dead_letter_topic: Option<String>,
     pub letters_have_value: bool,
     pub ordered_by: Option<OrderedBy>,
@@ -40,8 +41,8 @@ impl EffectiveConfigs<'_> {
             max_ms: value(RETRY_BACKOFF_MAX).parse().unwrap_or(0),
         };
         ShareSettings {
-            // Below storage level 5 (`storage.version`), an invalid offset reset strategy can be stored. Fall back to
-            // the earliest offset, which loses no record.
+            // While `storage.version` is below 5, `share.auto.offset.reset` is not fully validated, so the stored value
+            // may be invalid. Then start at the earliest offset, which skips no record.
             reset: value(OFFSET_RESET).parse().unwrap_or(OffsetReset::Earliest),
             lock_ms: value("share.record.lock.duration.ms").parse().unwrap_or(i64::MAX),
             delivery_limit: value("share.delivery.count.limit").parse().unwrap_or(u32::MAX),
@@ -56,9 +57,8 @@ impl EffectiveConfigs<'_> {
         }
     }
 
-    /// The session timeout of a share group. If the configured timeout does not exceed the heartbeat interval, every
-    /// member would be expelled, so two heartbeat intervals are used instead. This can happen after a default has
-    /// changed, or with a value that was stored below storage level 5 (`storage.version`).
+    /// The session timeout of a share group, in ms. If the configured timeout does not exceed the heartbeat interval,
+    /// for example after a default has changed, every member would time out. Two heartbeat intervals are used instead.
     pub fn share_session_ms(self, group: &str, coordinator: NodeId) -> i64 {
         let number = |name: &str| self.group_value(group, name, Some(coordinator)).parse::<i64>().unwrap_or(0);
         let (session, heartbeat) = (number("share.session.timeout.ms"), number("share.heartbeat.interval.ms"));
@@ -74,8 +74,8 @@ impl EffectiveConfigs<'_> {
 }
 
 impl Settings {
-    /// The groups with `flotilla.pins=true`, whose unfinished records retention must keep. A group can have this config
-    /// without existing.
+    /// The share groups that have `flotilla.pins=true`, which stops retention from deleting records that the group has
+    /// not finished consuming. A listed group need not exist yet.
     pub fn pinning_groups(&self) -> impl Iterator<Item = &str> {
         self.named.iter().filter_map(|(resource, configs)| match resource {
             ConfigResource::Group(group) if configs.get(PINS).is_some_and(|pins| pins == "true") => {

@@ -21,17 +21,17 @@ use crate::{check, limits};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopics {
-    /// The topics to create. An auto-creation creates at most [`limits::AUTO_CREATED_PER_ENTRY_MAX`] of them.
+    /// The topics to create. If they are created automatically, those beyond a fixed number per command are rejected.
     pub topics: Vec<NewTopic>,
     pub validate_only: bool,
-    /// Whether the topics are created automatically, because a client named them before they existed.
+    /// Whether the topics are created because a client used them before they existed (`auto.create.topics.enable`).
     pub auto: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTopic {
     pub name: String,
-    /// A random id that the proposer chooses.
+    /// The topic's random id. The requesting node chooses it, so that the controller can recognize a retried request.
     pub id: TopicId,
     /// The number of partitions, or -1 for the default.
     pub partitions: i32,
@@ -39,19 +39,19 @@ pub struct NewTopic {
     pub replication: i16,
     /// The nodes of each partition, if the client chooses them. If the map is empty, the controller chooses.
     pub assignments: BTreeMap<i32, Vec<NodeId>>,
-    /// The topic's configs that override the defaults.
+    /// The configs to set on the new topic, such as `retention.ms`.
     pub configs: Configs,
 }
 
 impl NewTopic {
-    /// A topic with all defaults.
+    /// A request for a topic with the default partition count, replication factor and configs.
     pub fn named(name: impl Into<String>, id: TopicId) -> Self {
         let (assignments, configs) = (BTreeMap::new(), Configs::new());
         NewTopic { name: name.into(), id, partitions: -1, replication: -1, assignments, configs }
     }
 }
 
-/// A topic that was created, or would be if the command did not only validate.
+/// The result of CreateTopics for one topic. With `validate_only`, it describes the topic that would be created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedTopic {
     pub name: String,
@@ -61,7 +61,7 @@ pub struct CreatedTopic {
     pub replication: i16,
 }
 
-/// A topic named in a command.
+/// Identifies a topic to delete, either by name or by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicRef {
     Name(String),
@@ -104,8 +104,8 @@ impl Image {
         self.configs().broker_value("num.partitions", None).parse().unwrap_or(limits::DEFAULT_PARTITIONS)
     }
 
-    /// The configured replication factor, capped at the number of nodes. The cluster's initial nodes count even before
-    /// they register, so that a topic created during startup does not stay under-replicated.
+    /// The value of `default.replication.factor`, capped at the number of nodes. The cluster's initial nodes count even
+    /// before they register, so that a topic created during startup does not get too few replicas.
     pub fn default_replication(&self) -> usize {
         capped_replication(self, "default.replication.factor")
     }
@@ -136,7 +136,7 @@ pub(super) fn create_topics(
 }
 
 fn create_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
-    // A retry after a lost reply carries the same id, and gets the first result.
+    // A CreateTopics that is retried after a lost reply carries the same topic id, and gets the original result.
     let made = image.made(new.id).filter(|made| made.name == new.name && !planted::is(Bug::CreationForgotten));
     if let Some(made) = made {
         return Ok(made);
@@ -145,7 +145,8 @@ fn create_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<C
     add_topic(image, new, loads)
 }
 
-/// Places and adds a topic. The caller has validated its name, id and configs.
+/// Assigns a new topic's replicas to nodes, and adds the topic to the metadata. The caller has validated its name, id
+/// and configs.
 pub(super) fn add_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
     let placed = match new.assignments.is_empty() {
         true => place_topic(image, &new, loads)?,
@@ -202,15 +203,15 @@ fn place_topic(image: &Image, new: &NewTopic, loads: &mut Loads) -> Result<Vec<V
         }
     };
 
-    // Place the replicas on a copy of the node loads, so that a failure leaves the loads correct for the command's
-    // other topics.
+    // Work on a copy of the per-node replica counts. If this topic cannot be placed, its replicas then do not count
+    // when the request's other topics are placed.
     let mut draft = loads.clone();
     let placed = draft.place(partitions as usize, replication)?;
     *loads = draft;
     Ok(placed)
 }
 
-/// Gives each placed partition its Raft group.
+/// Creates a partition for each list of nodes in `placed`, each with a newly allocated Raft group id.
 pub(super) fn assign_groups(
     image: &mut Image,
     placed: Vec<Vec<NodeId>>,
@@ -228,7 +229,8 @@ pub(super) fn assign_groups(
     Ok(numbered)
 }
 
-/// The replication factor in the broker config `key`, capped as in [`Image::default_replication`].
+/// The replication factor in the broker config `key`, capped at the number of nodes. The cluster's initial nodes count
+/// even before they register.
 pub(super) fn capped_replication(image: &Image, key: &str) -> usize {
     let nodes = image.nodes.len().max(image.founders as usize);
     configured_replication(image, key).min(nodes).max(1)

@@ -13,16 +13,17 @@ use super::placement::{Loads, Terms};
 use super::{Error, Image, Node, Partition, Retirements, Snapshot};
 use crate::ids::{GroupId, NodeId, StoreId};
 
-/// The step by which a restore advances the next producer id. It exceeds the number of ids that a cluster allocates
-/// between a backup and the loss of the cluster.
+/// Restoring a backup skips at least this many producer ids, which is more than the original cluster can be expected to
+/// have allocated since the backup.
 const PRODUCER_ID_STRIDE: i64 = 1 << 30;
-/// A restore advances the next producer id by a multiple of `PRODUCER_ID_STRIDE`, from 1 to this number.
+/// Restoring a backup skips between 1 and this many large blocks of producer ids. The number varies, so that two
+/// clusters restored from one backup are unlikely to allocate the same ids.
 const STRIDES_MAX: u64 = 1 << 20;
 
 impl Snapshot {
-    /// Returns the metadata for the new cluster `cluster_id`, whose nodes are `stores`. Omits each topic that has a
-    /// Raft group in `deleted`. A replica stays on its node id if the new cluster has that id, and otherwise moves to
-    /// one of the least loaded nodes.
+    /// Converts a backup's metadata for the new cluster `cluster_id`, whose nodes and data directory ids are `stores`.
+    /// Omits each topic that has a Raft group in `deleted`. A replica stays on its node id if the new cluster has that
+    /// id, and otherwise moves to a node with few replicas.
     ///
     /// # Errors
     /// The new nodes cannot hold all replicas.
@@ -76,9 +77,9 @@ impl Snapshot {
         });
     }
 
-    /// Skips the producer ids that the original cluster may have allocated after the backup, because their producers
-    /// can still be running. If a new producer got such an id, its records could be dropped as duplicates. The distance
-    /// is derived from a store id, so it also separates two restores of one backup.
+    /// Skips the producer ids that the original cluster may have allocated after the backup. Those producers may still
+    /// be running, and a new producer with the same id could have its records dropped as duplicates. The number skipped
+    /// depends on the id of a new data directory, so two restores of one backup use different ids.
     fn skip_producer_ids(&mut self, stores: &BTreeMap<NodeId, StoreId>) {
         let strides = 1 + stores.values().next().map_or(0, |store| store.0 % STRIDES_MAX);
         self.next_producer_id = self.next_producer_id.saturating_add(strides as i64 * PRODUCER_ID_STRIDE);

@@ -13,12 +13,12 @@ use crate::level::Level;
 use crate::limits::{CONFIG_KEYS_MAX, CONFIGURED_NAMES_MAX, GROUP_ID_BYTES_MAX, NAME_BYTES_MAX};
 use crate::stream::OrderedBy;
 
-/// The keys of a group's session timeout and heartbeat interval.
+/// The names of the configs for a consumer group's session timeout and heartbeat interval.
 const CONSUMER_TIMES: [&str; 2] = ["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"];
 const SHARE_TIMES: [&str; 2] = ["share.session.timeout.ms", "share.heartbeat.interval.ms"];
 
-/// The definition of the config `name` at the cluster's storage level (`storage.version`). From level 3 on, a broker
-/// config may have an unknown name.
+/// Looks up the type and allowed values of the config `name`. Rejects a config that needs a higher `storage.version`
+/// than the cluster has. An unknown name is rejected too, except for a broker config from `storage.version` 3 on.
 pub(in crate::controller) fn config_key(
     image: &Image,
     resource: &ConfigResource,
@@ -46,7 +46,8 @@ pub(in crate::controller) fn config_key(
     Ok(known.unwrap_or(&UNKNOWN_BROKER_KEY))
 }
 
-/// Checks that a resource may replace its `current` configs with `wanted`.
+/// Validates `wanted`, the new set of configs of a topic, node or group: the names, the changed values and their
+/// number.
 pub(in crate::controller) fn check_configs(
     image: &Image,
     resource: &ConfigResource,
@@ -56,7 +57,8 @@ pub(in crate::controller) fn check_configs(
     for (name, value) in wanted {
         let key = config_key(image, resource, name)?;
 
-        // An unchanged value is not validated again, because it may have been stored under more lenient rules.
+        // A config value that stays the same is not validated again, because an older release with more lenient rules
+        // may have stored it.
         if current.get(name) == Some(value) {
             continue;
         }
@@ -82,8 +84,8 @@ pub(in crate::controller) fn check_configs(
     Ok(())
 }
 
-/// Validates a changed config of a share group beyond its type and range. Below storage level 5 (`storage.version`),
-/// this check is skipped.
+/// Checks the share group configs that need more than a range check. For example, the name of the dead-letter topic
+/// must have the configured prefix.
 fn check_share_value(image: &Image, group: &ConfigResource, name: &str, wanted: &Configs) -> Result<(), Error> {
     let value = wanted.get(name).map_or("", String::as_str);
     let reject =
@@ -103,8 +105,8 @@ fn check_share_value(image: &Image, group: &ConfigResource, name: &str, wanted: 
     }
 }
 
-/// Rejects a config if the storage level (`storage.version`) is below `level`. Older releases do not know the config
-/// and reject it, and all replicas must reach the same result.
+/// Rejects a config until the cluster's `storage.version` has reached `level`. Until then, some nodes may run an older
+/// release that rejects the config, and all replicas of the controller must reach the same result.
 fn require_for_config(image: &Image, level: Level, what: &str) -> Result<(), Error> {
     if image.settings.has(level) {
         return Ok(());

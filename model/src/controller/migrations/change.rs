@@ -1,4 +1,5 @@
-//! The command that changes a migration. Invariant: a command takes effect as a whole or not at all.
+//! The controller command that starts, advances or ends a migration from another broker. Invariant: a command takes
+//! effect as a whole or not at all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use crate::limits::{MIGRATION_NOTES_BYTES_MAX, MIGRATIONS_MAX};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationCommand {
     pub name: String,
-    /// If set, the command is rejected unless the migration has this epoch. This fences a `flotilla migrate run` that a
-    /// newer run has replaced.
+    /// If set, the command is rejected unless the migration still has this epoch. Each start of `flotilla migrate run`
+    /// raises the epoch, so an older process cannot interfere with a newer one.
     pub epoch: Option<u64>,
     pub change: MigrationChange,
     pub notes: Vec<NoteChange>,
@@ -21,10 +22,10 @@ pub struct MigrationCommand {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MigrationChange {
-    /// Creates the migration. If the migration exists, raises its epoch, which fences the previous
-    /// `flotilla migrate run`.
+    /// Creates the migration, or takes over an existing one. Commands from an earlier `flotilla migrate run` process
+    /// are rejected from then on.
     Start(MigrationSource),
-    /// Adds topics to the migration and assigns their epochs. Topics that it already has stay unchanged.
+    /// Adds existing topics of this cluster to the migration. Topics that it already has stay unchanged.
     Add(BTreeMap<String, MigratedTopic>),
     Decide {
         topics: Vec<CheckedTopic>,
@@ -32,8 +33,8 @@ pub enum MigrationChange {
         side: Side,
         copies_back: bool,
     },
-    /// Removes topics from the migration. A topic in the state `Released` stays in the cluster, and a topic whose
-    /// records are all at the source broker is deleted. If `ends` is set, the migration is removed as well.
+    /// Removes topics from the migration. A topic that was released for ordinary use stays in this cluster, whereas a
+    /// mere copy of the source broker's topic is deleted. If `ends` is set, the migration is removed as well.
     Remove {
         topics: Vec<CheckedTopic>,
         ends: bool,
@@ -41,7 +42,8 @@ pub enum MigrationChange {
     Progress(Option<RunReport>),
 }
 
-/// A topic as it was when the proposer checked its partitions. The command is rejected if the topic has changed since.
+/// The state in which the sender of a migration command last saw a topic. The command is rejected if the topic's
+/// migration state or partition count has changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedTopic {
     pub name: String,
@@ -52,9 +54,9 @@ pub struct CheckedTopic {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteChange {
     pub key: String,
-    /// The new value of the migration's note `key`. `None` deletes the note.
+    /// The value to store under `key` in the migration's key-value progress data. `None` deletes the key.
     pub value: Option<String>,
-    /// Whether the change is a compare-and-set, which requires the note's current value to be `expected`.
+    /// If true, the write is a compare-and-set: it is rejected unless the key's current value is `expected`.
     pub compares: bool,
     pub expected: Option<String>,
 }
@@ -64,7 +66,8 @@ impl NoteChange {
         Self { key: key.into(), value, compares: false, expected: None }
     }
 
-    /// A compare-and-set of the migration's note `key`: stores `value` only if the current value is `expected`.
+    /// A compare-and-set on the migration's key-value progress data: stores `value` under `key` only if the current
+    /// value is `expected`.
     pub fn swap(key: impl Into<String>, expected: Option<String>, value: Option<String>) -> Self {
         Self { key: key.into(), value, compares: true, expected }
     }
@@ -79,8 +82,8 @@ fn invalid(message: String) -> Error {
 }
 
 impl MigrationCommand {
-    /// Whether the command counts against the size limit of the metadata. A full cluster must still be able to end a
-    /// migration, and the proposer bounds the size of a report.
+    /// Whether the command counts against the size limit of the cluster's metadata. Removing topics does not, so that a
+    /// cluster at the limit can still end a migration. Nor does a progress report, whose sender limits its size.
     pub(in crate::controller) fn grows(&self) -> bool {
         self.notes.iter().any(|note| note.value.is_some())
             || match &self.change {
@@ -90,7 +93,8 @@ impl MigrationCommand {
             }
     }
 
-    /// Applies the command. After an error, `draft` may be partly changed, so the caller must discard it.
+    /// Applies the migration command to `draft`, a working copy of the metadata. After an error, the copy may be partly
+    /// changed, so the caller must discard it.
     pub(in crate::controller) fn apply(self, draft: &mut Image, now_ms: i64) -> Result<(), Error> {
         let Self { name, epoch, change, notes } = self;
         let mut migration = match (draft.settings.sections.migrations.get(&name), &change) {
@@ -176,7 +180,8 @@ impl Migration {
         Ok(())
     }
 
-    /// Returns the topic's entry, provided that its epoch and its partition count are still those in `checked`.
+    /// Returns a topic's migration state, or an error if that state or the partition count has changed since the
+    /// command's sender read them (`checked`).
     fn unchanged(&mut self, image: &Image, checked: &CheckedTopic) -> Result<&mut MigratedTopic, Error> {
         let partitions = |id| image.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
         Arc::make_mut(&mut self.topics)
@@ -191,8 +196,8 @@ impl Migration {
             return Err(invalid(format!("topic {} cannot go from '{}' to '{side}'", checked.name, topic.side)));
         }
         if side == Side::Flotilla {
-            // Once copying records back to the source broker is turned off, it stays off, because retention may have
-            // deleted records since.
+            // Once copying new records back to the source broker is turned off, it cannot be turned on again, because
+            // retention may have deleted some of those records.
             topic.copies_back = copies_back && (topic.copies_back || topic.side == Side::Source);
             topic.was_writable = true;
         }

@@ -7,13 +7,13 @@ use crate::ids::NodeId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveState {
-    /// The reassignment has not started.
+    /// The partition is still on its old nodes, and its reassignment has not been requested yet.
     Waiting,
-    /// The reassignment is in progress.
+    /// The partition's reassignment has started, and the new replicas may still be copying its log.
     Copying,
-    /// The partition's replicas are on the target nodes.
+    /// The reassignment has finished: the partition's replicas are on the planned nodes.
     Done,
-    /// The partition was deleted or reassigned elsewhere: nothing is left to do.
+    /// The planned move is obsolete, because another command has deleted the partition or assigned it to other nodes.
     Overtaken,
 }
 

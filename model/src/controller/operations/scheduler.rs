@@ -20,21 +20,23 @@ use crate::ids::{NodeId, PartitionIndex};
 use crate::limits::{MOVES_AT_ONCE, TARGET_TIMEOUT_MINUTES};
 use crate::planted::{self, Bug};
 
-/// The most partitions that an operation's status text lists for each reason. The limit is needed because the text is
-/// stored in the metadata.
+/// The most partition names in one list of an operation's status text, such as the list of skipped moves. The text is
+/// stored in the replicated metadata, so it must stay short.
 const NAMES_MAX: usize = 20;
 
 /// Whether a node can receive a new replica. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TargetState {
     Ready,
-    /// Copies to the node wait for disk space.
+    /// The node is short of disk space, so partition moves to it wait until space is freed.
     Full,
-    /// The node is down or has failed, and may return.
+    /// The node sends no heartbeats, or reports that it cannot work. Partition moves to it wait, because it may
+    /// recover.
     Down,
-    /// The node is decommissioned or removed.
+    /// The node is being decommissioned or was removed, so partition moves to it are skipped or sent to another node.
     Leaving,
-    /// The node has been silent for [`TARGET_TIMEOUT_MINUTES`].
+    /// The node has sent no heartbeat for several minutes, so partition moves to it stop waiting: they are skipped or
+    /// sent to another node.
     Lost,
 }
 
@@ -54,33 +56,35 @@ impl TargetState {
     }
 }
 
-/// Whether an operation can end, according to the scheduler's latest look at its moves.
+/// Whether an operation that moves partitions, such as a rebalance, must continue, has completed or has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
     #[default]
     Unfinished,
-    /// Every move is done, or its partition was deleted or reassigned by another command. The string is the operation's
-    /// final status text.
+    /// Every planned partition move has finished or become obsolete. The string is the final status text for the
+    /// operator.
     Complete(String),
-    /// The operation fails, because its remaining moves cannot proceed. The string is its final status text.
+    /// The remaining partition moves cannot proceed, for example because their target node stays down. The string tells
+    /// the operator which moves were skipped and why.
     Failed(String),
 }
 
-/// The next steps of one operation.
+/// What the controller's leader must do next for one operation, such as a rebalance: which reassignments to start, what
+/// progress to record, and whether to end the operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Round {
-    /// The reassignments to request, by the index of their move.
+    /// The partition reassignments to start now, by their position in the operation's plan.
     pub starts: BTreeMap<u32, Move>,
     pub progress: Progress,
     pub standing: Standing,
 }
 
-/// Decides the next steps of each running operation, and shares the limit on concurrent partition moves among the
-/// operations.
+/// Decides which partition moves of the running rebalances and other operations start next. One limit on concurrent
+/// moves applies to all operations together.
 pub struct Scheduler<'a> {
     image: &'a Image,
     targets: BTreeMap<NodeId, TargetState>,
-    /// The number of partition moves that may still start before `MOVES_AT_ONCE` moves are copying.
+    /// How many more partition moves may start before the cluster reaches its limit on concurrent moves.
     free: usize,
 }
 
@@ -96,16 +100,17 @@ impl<'a> Scheduler<'a> {
         Self { image, targets, free: MOVES_AT_ONCE.saturating_sub(copying(image).len()) }
     }
 
-    /// Whether [`Self::round`] would look for nodes to replace lost or decommissioned targets. For that, it needs the
-    /// load of all nodes, as a [`Fleet`].
+    /// Whether `operation` must choose new destinations for partition moves whose target node is long dead or
+    /// decommissioned. The caller must then collect the placement and size of all partitions to choose from.
     pub fn needs_fleet(&self, operation: &Operation) -> bool {
         let may_replace =
             matches!(operation.kind, OperationKind::Decommission(_)) || planted::is(Bug::PausedTargetGivenUp);
         may_replace && operation.left().any(|(_, one)| self.is_given_up(one))
     }
 
-    /// Decides the next steps of `operation`. Lost or decommissioned target nodes are replaced only if the caller
-    /// passes `fleet`, the load of all nodes.
+    /// Decides which partition moves of `operation` to start, and which have finished. A move to a long-dead or
+    /// decommissioned node gets another target only if the caller passes `fleet`, the placement and size of all
+    /// partitions.
     pub fn round(&mut self, operation: &Operation, mut fleet: Option<Fleet>) -> Round {
         let mut round = Round::default();
         let mut given_up = 0;
@@ -129,8 +134,8 @@ impl<'a> Scheduler<'a> {
                         continue;
                     };
                     round.progress.changed.insert(place, replaced.to.clone());
-                    // Redirect only a move that is already copying. Any other move must wait until fewer than
-                    // `MOVES_AT_ONCE` moves are copying.
+                    // A partition move that is already copying switches to its new target node at once. A move that has
+                    // not started still waits its turn under the limit on concurrent moves.
                     if state == MoveState::Copying || planted::is(Bug::PausedTargetGivenUp) {
                         round.starts.insert(place, replaced);
                     }
@@ -151,9 +156,9 @@ impl<'a> Scheduler<'a> {
         round
     }
 
-    /// The partitions that newer operations still have to move. `operation` drops its own waiting moves of these
-    /// partitions, because two operations with opposite moves would otherwise undo each other forever. The set is empty
-    /// for a decommission, which must empty its node.
+    /// The partitions that operations newer than `operation` still plan to move. The older operation skips these
+    /// partitions unless it is already copying them, or the two could move a partition back and forth forever. Empty if
+    /// `operation` is a decommission, which must move every replica off its node.
     fn claimed_later(&self, operation: &Operation) -> BTreeSet<(&'a str, PartitionIndex)> {
         if matches!(operation.kind, OperationKind::Decommission(_)) {
             return BTreeSet::new();
@@ -172,9 +177,9 @@ impl<'a> Scheduler<'a> {
             return Standing::Unfinished;
         }
 
-        // A move whose target is lost or decommissioned counts toward `MOVES_AT_ONCE` until its operation ends, because
-        // its copy resumes if the node returns. If such moves use up that limit, no other move can start, so the
-        // operation must fail.
+        // A partition move that is stuck copying to a long-dead or decommissioned node still counts toward the limit on
+        // concurrent moves, because it resumes if the node returns. If stuck moves fill that limit, no other move can
+        // start, so the operation must fail.
         let blocking = copying(self.image).into_iter().filter(|one| self.is_given_up(one)).count();
         if given_up < left.len() && blocking < MOVES_AT_ONCE {
             return Standing::Unfinished;
@@ -200,9 +205,9 @@ impl<'a> Scheduler<'a> {
         self.targets.get(&node).copied().unwrap_or(TargetState::Leaving)
     }
 
-    /// The node that blocks the move, and its state, or `None` if no node does. Of several such nodes, returns the one
-    /// in the worst state. A move needs the nodes that gain a replica. To start, it also needs a majority of the new
-    /// replica set, so a node that only keeps its replica can block it too.
+    /// The node that keeps a partition move from proceeding, for example because it is down or its disk is full. Every
+    /// node that gains a replica must be ready, and a move starts only if a majority of the new replica set is up. If
+    /// several nodes block the move, returns the one in the worst state.
     fn obstacle(&self, one: &Move) -> Option<(TargetState, NodeId)> {
         let available = one.to.iter().filter(|node| self.state_of(**node) < TargetState::Down).count();
         let cannot_start = available <= one.to.len() / 2 && self.image.move_state(one) == MoveState::Waiting;
@@ -214,8 +219,8 @@ impl<'a> Scheduler<'a> {
         self.obstacle(one).is_some_and(|(state, _)| state.is_given_up())
     }
 
-    /// Returns the move with other nodes in place of its lost or decommissioned targets, and adds the new replicas to
-    /// the node loads in `fleet`.
+    /// Chooses other nodes for a partition move whose targets are long dead or decommissioned, or returns `None` if
+    /// there are none. Counts the new replicas in `fleet`, so that later choices take them into account.
     fn replace_targets(&self, fleet: &mut Fleet, one: &Move) -> Option<Move> {
         let to = balance::replace(fleet, one, |node| self.state_of(node).is_given_up());
         let to = to.filter(|to| *to != one.to)?;
@@ -224,13 +229,14 @@ impl<'a> Scheduler<'a> {
     }
 }
 
-/// The moves of all open operations whose reassignment is in progress.
+/// The partition moves that are copying data now, across all running and paused operations.
 fn copying(image: &Image) -> Vec<&Move> {
     let left = image.open_operations().flat_map(|operation| operation.left());
     left.map(|(_, one)| one).filter(|one| image.move_state(one) == MoveState::Copying).collect()
 }
 
-/// The status text that lists the operation's partitions that another command has deleted or reassigned, if any.
+/// A status text that names the partitions that the operation did not move because another command deleted or
+/// reassigned them. `None` if there are no such partitions.
 fn overtaken_note(operation: &Operation, progress: &Progress) -> Option<String> {
     let mut overtaken = Vec::new();
     for (place, one) in (0_u32..).zip(&operation.moves) {

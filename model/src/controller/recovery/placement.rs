@@ -1,6 +1,8 @@
-//! Decides the outcome of each partition in a recovery, and places its replicas on the survivors.
-//! Invariant: a node deletes a replica that the metadata does not place there, so every replica that the partition
-//! needs for its next election stays in the placement.
+//! Decides how each partition continues after nodes are permanently lost, and assigns its replicas to the surviving
+//! nodes.
+//!
+//! Invariant: every replica that a partition needs for its next election stays assigned, because a node deletes the
+//! replicas that are not assigned to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,19 +16,18 @@ pub(super) struct Placer<'a> {
     pub(super) survey: &'a Survey,
     pub(super) lost: &'a BTreeSet<NodeId>,
     pub(super) loads: Loads,
-    /// The Raft groups that have lost their majority, and so may have lost writes. See
-    /// [`super::RecoveryRecord::forced`].
+    /// The Raft groups that have lost their majority, and so may have lost writes. Each maps to the lowest term that a
+    /// leader can have after the recovery.
     pub(super) forced: BTreeMap<GroupId, u64>,
-    /// The Raft groups that an unfinished recovery has restarted with an empty log. See
-    /// [`super::RecoveryRecord::emptied`].
+    /// The Raft groups that an earlier, interrupted recovery restarted with an empty log because no copy survived.
     pub(super) emptied_earlier: BTreeSet<GroupId>,
     /// Whether the recovery has changed the placement of any partition.
     pub(super) has_changes: bool,
 }
 
 impl Placer<'_> {
-    /// Raises the placement revision of `partition`, and chooses new nodes for its replicas if necessary. Returns the
-    /// partition's recovery plan, or `None` if the recovery does not affect the partition.
+    /// Replaces the lost replicas of `partition`, and advances the version of its replica assignment beyond any that
+    /// the lost nodes may have used. Returns how the partition continues, or `None` if the recovery does not affect it.
     pub(super) fn plan(&mut self, partition: &mut Partition) -> Option<LogPlan> {
         let group = partition.group;
         let replicas = self.survey.replicas(group);
@@ -63,8 +64,8 @@ impl Placer<'_> {
         Some(LogPlan { group, outcome, source, nodes: partition.wanted().map(ReplicaId::node).collect(), discarded })
     }
 
-    /// The partition's placement without the lost nodes. New replicas, whose ids carry `revision`, bring it back up to
-    /// the replication factor.
+    /// The partition's replica assignment without the lost nodes. New replicas on surviving nodes restore the
+    /// replication factor as far as possible.
     fn place(
         &mut self,
         old: &Partition,
@@ -83,8 +84,8 @@ impl Placer<'_> {
             adding.insert(ReplicaId::new(node, revision));
         }
 
-        // Cancelling a reassignment drops the replicas in `adding`, so the replica from whose log the partition
-        // continues must not be among them.
+        // The replica that holds the surviving log must not be listed as newly added. Otherwise, cancelling the
+        // reassignment would delete that replica.
         if let Some(first) = source.map(|source| source.id).or(replicas.first().copied()) {
             adding.remove(&first);
         }
@@ -92,8 +93,8 @@ impl Placer<'_> {
         Partition { group: old.group, revision, replicas, adding, removing, is_changing: true, is_settled: true }
     }
 
-    /// The replicas that the partition keeps in the recovery, at most one per node. Those that were not being removed
-    /// come first, in their old order.
+    /// The surviving replicas that stay assigned to the partition, at most one per node. They keep their old order, and
+    /// those that a reassignment was removing come last.
     fn kept_replicas(&self, old: &Partition, stored: &Replicas<'_>, source: Option<&StoredReplica>) -> Vec<ReplicaId> {
         let mut by_node: BTreeMap<NodeId, ReplicaId> = BTreeMap::new();
         for node in old.nodes().into_iter().filter(|node| !self.lost.contains(node)) {
@@ -119,7 +120,8 @@ impl Placer<'_> {
         kept
     }
 
-    /// The best node for one more replica. A partition gets its first replica even on a node that is full or leaving.
+    /// Chooses a surviving node for one more replica of a partition. If the partition has no replica at all, even a
+    /// node that is decommissioned or at its replica limit will do.
     fn next_node(&self, replicas: &[ReplicaId]) -> Option<NodeId> {
         let nodes = replicas.iter().map(|replica| replica.node()).collect();
         match self.loads.fill(nodes, replicas.len() + 1, 0) {
@@ -130,7 +132,8 @@ impl Placer<'_> {
     }
 }
 
-/// Whether the partition may be so new that its replicas have not opened yet, and will elect a leader when they do.
+/// Whether a majority of the partition's initial replicas survives and may not have started yet, as just after the
+/// topic was created. Such a partition can still elect its first leader.
 fn can_be_founded(partition: &Partition, stored: &Replicas<'_>) -> bool {
     let Some(founders) = partition.founders() else { return false };
     let is_usable = |founder: ReplicaId| {

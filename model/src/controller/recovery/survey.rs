@@ -1,5 +1,6 @@
-//! What the surviving nodes report about their disks, and what follows from that for each Raft group.
-//! A group is judged by the memberships in its own logs, because the metadata may be stale.
+//! Before a disaster recovery, each surviving node reports the replicas on its disk. From these reports, this module
+//! decides whether each Raft group can still elect a leader, and which replica has the best log. It takes a group's
+//! voters from the group's own logs, because the controller's metadata may be stale.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,20 +12,21 @@ use crate::controller::{Image, Node};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::planted::{self, Bug};
 
-/// The id of a log entry. The greater id belongs to the more up-to-date log.
+/// The term and index of a Raft log entry. Of two logs, the one whose last entry compares greater is more up to date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogPosition {
     pub term: u64,
     pub index: u64,
 }
 
-/// A replica on a disk, whether or not it is open.
+/// The Raft state that a replica has on a surviving node's disk, whether or not the replica is running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredReplica {
     pub id: ReplicaId,
     /// The Raft term of the replica's stored vote.
     pub term: u64,
-    /// The last entry, committed or not. `None` if the log is empty or cannot be read.
+    /// The term and index of the last entry in the replica's log, committed or not. `None` if the log is empty or
+    /// cannot be read.
     pub last: Option<LogPosition>,
     /// The voters of the newest membership in the log: one set, or two in a joint configuration.
     pub voters: Vec<BTreeSet<ReplicaId>>,
@@ -34,33 +36,35 @@ pub struct StoredReplica {
 /// The progress of a recovery as a node stores it, so that an interrupted recovery can be repeated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryRecord {
-    /// The id of the recovery run that last stopped this node's controller replica. It is cleared when the run
-    /// finishes.
+    /// The id of the disaster recovery that is in progress on this node, or that was interrupted. `None` once the
+    /// recovery has finished.
     pub token: Option<u64>,
-    /// Whether the node's controller replica must stay closed until the recovered metadata is installed.
+    /// Whether this node must not start its replica of the controller, even after a restart, until the recovery has
+    /// installed the new metadata.
     pub is_frozen: bool,
-    /// The Raft groups that the recovery reduces to one voter, and that may have lost writes. Each maps to the lowest
-    /// term that its new leaders can have. They are kept until the recovery finishes, because a repeated recovery finds
-    /// them with a majority, but must still report and reconcile them.
+    /// The Raft groups that lost their majority and are forced down to one voter, each with the lowest term that a
+    /// leader can have afterwards. If the recovery is interrupted and run again, these groups look healthy, so only
+    /// this record shows that they may have lost writes.
     pub forced: BTreeMap<GroupId, u64>,
-    /// The Raft groups that the recovery restarts with an empty log. They are recorded because a repeated recovery
-    /// finds only their new logs.
+    /// The Raft groups that restart with an empty log because no copy survived. If the recovery is interrupted and run
+    /// again, only this record shows that their data was lost.
     pub emptied: BTreeSet<GroupId>,
-    /// The Raft groups that a surviving node holds and the recovered metadata does not know. Their data is never
-    /// deleted.
+    /// The Raft groups that have data on a surviving disk but are missing from the recovered metadata, for example
+    /// because they were created later. Their data is never deleted.
     pub unknown: BTreeSet<GroupId>,
 }
 
 /// What one surviving node reports for a recovery, including the replicas on its disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSurvey {
-    /// The nodes that may be running, judging by their heartbeats.
+    /// The nodes that the reporting node believes may be running, judging by their heartbeats. A recovery refuses to
+    /// treat any of them as lost.
     pub heard: BTreeSet<NodeId>,
     pub replicas: BTreeMap<GroupId, StoredReplica>,
     pub record: RecoveryRecord,
 }
 
-/// The responses of the surviving nodes.
+/// Each surviving node's report of the replicas on its disk, from which a disaster recovery is planned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey(pub BTreeMap<NodeId, NodeSurvey>);
 
@@ -72,7 +76,8 @@ impl StoredReplica {
         self.voters.iter().any(|voters| voters.contains(&replica))
     }
 
-    /// Orders replicas from the worst to the best log to continue from.
+    /// A sort key for choosing the replica whose log a recovery keeps. Undamaged replicas rank highest, and among them
+    /// the one with the most up-to-date log.
     fn rank(&self) -> impl Ord + use<> {
         (!self.is_quarantined, self.last, self.has_voter(self.id), Reverse(self.id))
     }
@@ -84,9 +89,8 @@ impl Survey {
         self.replicas(GroupId::CONTROLLER).most_up_to_date().map(|replica| replica.id.node())
     }
 
-    /// The nodes that survive the recovery: the registered nodes that are not `named` as lost. A named node also
-    /// survives if an earlier recovery removed its id, and it has since joined with an empty directory and is running.
-    /// This lets the operator repeat that recovery with the same node ids.
+    /// The nodes that stay in the cluster: all except those that the operator has `named` as lost. A running node that
+    /// has replaced a lost node under the same id stays too, so that repeating the recovery command does not remove it.
     pub fn survivors(&self, image: &Image, named: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let is_replacement = |node: &Node| {
             node.incarnation > INCARNATIONS_SKIPPED && self.0.values().any(|other| other.heard.contains(&node.id))
@@ -99,8 +103,8 @@ impl Survey {
         Replicas(self.0.values().filter_map(|node| node.replicas.get(&group)).collect())
     }
 
-    /// The Raft groups that unfinished recoveries have reduced to one voter, or were about to. Each maps to the lowest
-    /// term that its new leaders can have.
+    /// The Raft groups that an earlier, interrupted recovery found without a majority, each with the lowest term that a
+    /// leader can have after that recovery.
     pub(super) fn forced_earlier(&self) -> BTreeMap<GroupId, u64> {
         let mut forced = BTreeMap::new();
         for (&group, &term) in self.0.values().flat_map(|node| &node.record.forced) {
@@ -110,13 +114,13 @@ impl Survey {
         forced
     }
 
-    /// The Raft groups that unfinished recoveries have restarted with an empty log.
+    /// The Raft groups that an earlier, interrupted recovery restarted with an empty log because no copy survived.
     pub(super) fn emptied_earlier(&self) -> BTreeSet<GroupId> {
         self.0.values().flat_map(|node| &node.record.emptied).copied().collect()
     }
 
-    /// The Raft groups on the surviving disks that were created after `image`, or that an earlier recovery has recorded
-    /// as unknown to the metadata.
+    /// The Raft groups that have data on a surviving disk but are newer than `image`, the recovered metadata. Includes
+    /// the groups that an earlier recovery found missing from its metadata.
     pub(super) fn unknown(&self, image: &Image) -> BTreeSet<GroupId> {
         let mut unknown = BTreeSet::new();
         for node in self.0.values() {
@@ -135,8 +139,8 @@ impl<'a> Replicas<'a> {
     /// The most up-to-date replica that can win an election among the survivors. If such a replica exists, its group
     /// still has a majority, and Raft guarantees that the replica holds every committed entry.
     ///
-    /// Each candidate counts votes by its own membership. The newest membership alone would not do: it can be an
-    /// uncommitted one, which survivors with an older membership overrule by themselves.
+    /// Each candidate is judged by the voters in its own log. Judging all by the newest membership would be wrong: that
+    /// membership may be uncommitted, and replicas without it may still elect a leader.
     pub(super) fn electable(&self) -> Option<&'a StoredReplica> {
         self.with_log().filter(|candidate| self.would_elect(candidate)).max_by_key(|candidate| candidate.rank())
     }
@@ -149,13 +153,13 @@ impl<'a> Replicas<'a> {
         !candidate.is_quarantined && candidate.has_voter(candidate.id) && candidate.voters.iter().all(is_majority)
     }
 
-    /// The replica with the highest last term and index. A damaged (quarantined) replica counts only if no other
+    /// The replica whose log ends with the highest term and index. A damaged replica is chosen only if no undamaged
     /// replica has a log.
     pub(super) fn most_up_to_date(&self) -> Option<&'a StoredReplica> {
         self.with_log().max_by_key(|replica| replica.rank())
     }
 
-    /// The replica from which a partition without a majority continues.
+    /// The replica whose log a partition keeps after losing its majority: the most up-to-date one that survives.
     pub(super) fn source(&self) -> Option<&'a StoredReplica> {
         if planted::is(Bug::RecoveryPicksShortestLog) {
             return self.with_log().min_by_key(|replica| replica.last);
@@ -172,8 +176,8 @@ impl<'a> Replicas<'a> {
         ahead.map(|replica| replica.id.node()).collect()
     }
 
-    /// The Raft term in which a group without a majority continues. It is far above the term of every surviving
-    /// replica.
+    /// The Raft term with which a recovery restarts a group that has lost its majority. It is far above the survivors'
+    /// terms, so that it also exceeds any term that the lost replicas reached.
     pub(super) fn forced_term(&self) -> u64 {
         self.0.iter().map(|replica| replica.term).max().unwrap_or(0) + TERMS_SKIPPED
     }
