@@ -152,7 +152,9 @@ mod tests {
                 let filter = internal_filter(&[prefix]);
                 for other in &released {
                     let is_selected = filter.split(',').any(|selected| internal(other).starts_with(selected));
-                    assert_eq!(is_selected, other.starts_with(prefix), "{prefix} and {other}");
+                    // The releases select the proposer by this prefix too.
+                    let is_alias = prefix == "node::cursors::named::leader" && internal(other) == PROPOSER;
+                    assert_eq!(is_selected, other.starts_with(prefix) || is_alias, "{prefix} and {other}");
                 }
             }
         }
