@@ -44,8 +44,8 @@ pub struct Operation {
     pub started_ms: i64,
     /// When the operation's state or progress was last updated, in ms since 1970.
     pub changed_ms: i64,
-    /// The partition reassignments that the operation has planned. When the operation ends, the list is truncated to
-    /// save space.
+    /// The partition reassignments that the operation has planned. An operation that has ended keeps only the first
+    /// of them, to save space.
     pub moves: Vec<Move>,
     /// Which of the planned partition moves have finished, as positions in the list `moves`.
     pub done: BTreeSet<u32>,

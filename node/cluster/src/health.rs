@@ -2,12 +2,12 @@
 //!
 //! Load balancers and rolling restarts rely on readiness, so it must wait for a restarted node to catch up, but must
 //! not change with every election. A node is ready if it is a cluster member, reaches a majority of the controller's
-//! voters, has not taken itself out of service after a disk or network fault (`verdict`), and has no damaged or stopped
-//! replica. After a start, each replica must also reach a commit index that its leader had after that start. Later
-//! partition elections and backlogs leave the node ready.
+//! voters, has not taken itself out of service after a disk or network fault (see the module `verdict`), and has no
+//! damaged or stopped replica. After a start, each replica must also reach a commit index that its leader had after
+//! that start. Later partition elections and backlogs leave the node ready.
 //!
-//! A node that is not ready only reports the reason. The submodule `log` logs events such as a lost quorum. This file
-//! also reports the node's version and resource usage to other nodes.
+//! This module only reports why a node is not ready, and closes no connection. The submodule `log` logs events such as
+//! a lost quorum. This file also reports the node's version and resource usage to other nodes.
 mod log;
 
 use std::sync::Arc;

@@ -132,8 +132,8 @@ impl Placer<'_> {
     }
 }
 
-/// Whether a majority of the partition's initial replicas survives and may not have started yet, as just after the
-/// topic was created. Such a partition can still elect its first leader.
+/// Whether a majority of the replicas that a partition was created with is still assigned and undamaged. Those replicas
+/// can elect a first leader even if they have stored nothing yet, as just after the topic was created.
 fn can_be_founded(partition: &Partition, stored: &Replicas<'_>) -> bool {
     let Some(founders) = partition.founders() else { return false };
     let is_usable = |founder: ReplicaId| {

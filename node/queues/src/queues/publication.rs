@@ -4,9 +4,10 @@
 //! A publish has three steps. Each step consumes the result of the previous one, so a caller cannot skip a check:
 //!
 //! 1. [`Queues::admit`] validates the message, its exchange and its publisher, and returns a [`Publication`]. An AMQP
-//! transaction holds its messages in this form until it commits. 2. [`Publication::route`] (in `routing`) finds the
-//! queues and direct reply-to clients that receive the message, and returns a [`Routing`]. A dry run stops here. 3.
-//! [`Routing::send`] sends a copy to each receiver, and waits for their confirmations.
+//!    transaction holds its messages in this form until it commits.
+//! 2. [`Publication::route`] (in `routing`) finds the queues and direct reply-to clients that receive the message, and
+//!    returns a [`Routing`]. A dry run stops here.
+//! 3. [`Routing::send`] sends a copy to each receiver, and waits for their confirmations.
 //!
 //! If one of the first two steps fails, no queue has received the message ([`InvalidMessage`]). If the last step fails,
 //! some queues may have stored it ([`NotConfirmed`]), so a retry can create duplicates.
