@@ -73,6 +73,7 @@ pub use settings::{ClusterSettings, ConfigIntake, Setting, SettingChanged, Setti
 pub use topics::Topics;
 pub use verdict::{Judge, Outage, OutageWatch, is_withdrawn};
 
+/// Gives access to this crate's components. Clones share all state.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
@@ -188,6 +189,7 @@ impl Cluster {
         &self.0.health
     }
 
+    /// Whether this node is ready to serve clients. Programs that run a node call this, so it must stay here.
     pub fn readiness(&self) -> Readiness {
         self.health().readiness()
     }
