@@ -52,7 +52,7 @@ impl AckSet {
     /// Applies one command at the time `at.leader_ts`, and adds the changed rows to `rows`.
     ///
     /// # Errors
-    /// The command is rejected and has no effect. Each settlement of a `Settle` is accepted or rejected by itself.
+    /// The command is rejected and has no effect. Each settlement of a `Settle` is accepted or rejected individually.
     pub fn apply(&mut self, at: At, command: Command, rows: &mut Vec<Row>) -> Result<Reply, AckSetRejection> {
         self.wake(at.leader_ts);
         let result = self.command(at, command);

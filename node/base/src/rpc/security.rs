@@ -47,7 +47,7 @@ pub struct Lack {
     pub permission: Permission<'static>,
     pub times: u64,
     pub last_ms: i64,
-    /// The closed cluster has served a request without the permission, since it is not strict.
+    /// The request was served without the permission, because authorization is enabled but not strict.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_served: bool,
 }

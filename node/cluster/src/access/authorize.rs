@@ -8,7 +8,7 @@ use super::logs::placed;
 use super::missing_permissions::shortened;
 use super::{Access, AccessDecision, Action, Caller, Guarded, Permit, Principal};
 
-/// A permission that a caller lacks in a closed cluster.
+/// A permission that a caller lacks while authorization is enabled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forbidden {
     user: String,
@@ -42,8 +42,8 @@ impl std::error::Error for Forbidden {}
 
 impl Access {
     /// Asks whether `caller` may do `A` to `guarded`. Unless the cluster is open, a permission that the caller lacks is
-    /// listed; in a closed cluster it is rejected and logged too, unless the permission is strict and the cluster is
-    /// not.
+    /// listed; with authorization enabled, it is rejected and logged too, unless the permission is strict and the
+    /// cluster is not.
     ///
     /// # Errors
     /// The first permission that the caller lacks.
@@ -133,7 +133,7 @@ impl Access {
         permissions.into_iter().all(|permission| judge(image.security(), &placed(permission, &image)).allows())
     }
 
-    /// What decides about the caller's permission in a closed cluster.
+    /// The role or ACL that decides about the caller's permission when authorization is enabled.
     pub fn decision(&self, caller: &Caller, permission: &Permission<'_>) -> AccessDecision {
         self.judge_caller(caller, self.image().security(), permission)
     }

@@ -37,7 +37,7 @@ pub fn beyond_grant<'a>(queue: &'a Queue, operation: Operation, image: &'a Image
     match queue.kind() {
         LogKind::Topic | LogKind::Queue | LogKind::RabbitStream => Vec::new(),
         LogKind::RedisStream if planted::is(Bug::GrantOpensStream) => Vec::new(),
-        // `on_topic_of` asks for this permission in every closed cluster.
+        // `on_topic_of` asks for this permission whenever authorization is enabled.
         LogKind::JetStream | LogKind::Bucket if operation == Write => Vec::new(),
         LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket | LogKind::RedisStrings => {
             on_log(queue, if operation == Configure { Delete } else { operation }, image)

@@ -1,4 +1,4 @@
-//! CreateAcls (30): each ACL is added or rejected by itself (KIP-140).
+//! CreateAcls (30): each ACL is added or rejected individually (KIP-140).
 use model::controller::security::SecurityChange;
 use wire::kafka::messages::create_acls::{AclCreation, AclCreationResult};
 use wire::kafka::messages::{CreateAclsRequest, CreateAclsResponse};

@@ -87,7 +87,8 @@ impl Subjects {
             if matches!(envelope.way, Route::Forwarded(wanted) if !wanted.split(' ').any(|group| group == name)) {
                 continue;
             }
-            // In a closed cluster no member stands in for the one whose permissions have taken a pushed message.
+            // With authorization enabled, a pushed message goes only to the member whose permissions were used to take
+            // it.
             let only = match envelope.way {
                 Route::Prefer { id, group } if is_closed && group == Some(name) => Some(id),
                 _ => None,
