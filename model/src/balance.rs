@@ -3,15 +3,20 @@
 //! rack; nothing moves to a node that takes nothing; a move only makes loads more equal, so that planning ends and a
 //! plan of the planned cluster is empty. Same input, same plan: ties go to the lower node id and the earlier partition.
 //!
+//! A node's load is measured relative to the size of its disk, so a disk of twice the size gets twice as much.
+//!
 //! A rebalance plans only copies that fit on the disks (`space`), so a later plan may move more once space is freed.
 //! The other plans prefer nodes with space, but cannot omit a copy. Their callers check [`Fleet::shortages`].
 
+mod automatic;
 mod leaders;
 mod leaving;
 mod racks;
+mod replicas;
 mod replication;
 mod risk;
 mod space;
+mod traffic;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +26,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, PartitionIndex};
 
+pub use automatic::{plan_automatic, plan_repair};
 pub use leaving::{Departure, Loss, plan_departure};
 pub use racks::RackLayout;
 pub use replication::plan_replication;
 pub use risk::{Risk, quorum_lost};
 pub use space::{DiskSpace, Disks, Shortage};
+pub use traffic::{TRAFFIC_GAIN_PERCENT_MIN, plan_traffic};
 
 /// The weight of a replica besides its bytes: it stands for memory, heartbeats and future writes.
 const REPLICA_BYTES: u64 = 1 << 20;
@@ -45,7 +52,7 @@ pub struct Carrier {
 }
 
 /// A partition with its size and placement.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Piece {
     pub topic: String,
     pub index: PartitionIndex,
@@ -57,6 +64,25 @@ pub struct Piece {
     pub well: BTreeSet<NodeId>,
     /// Whether a reassignment of the partition is in progress.
     pub is_changing: bool,
+    /// The bytes written per second, as a ten-minute average. 0 unless the caller has measured it.
+    pub traffic: u64,
+    /// Whether an operator has chosen the partition's nodes.
+    pub is_pinned: bool,
+    /// Whether the partition got its preferred leader because of its traffic within the last hour.
+    pub was_moved_for_traffic: bool,
+}
+
+impl Piece {
+    /// Why no plan may move the partition.
+    fn obstacle(&self) -> Option<Why> {
+        if self.is_changing {
+            Some(Why::Changing)
+        } else if self.well.len() <= self.replicas.len() / 2 {
+            Some(Why::NoMajority)
+        } else {
+            None
+        }
+    }
 }
 
 /// The whole cluster.
@@ -95,6 +121,10 @@ pub struct Load {
     pub leaders: usize,
     /// Bytes of its replicas.
     pub bytes: u64,
+    /// The bytes per second that are written to the partitions of which it is the preferred leader.
+    pub traffic: u64,
+    /// The used share of its file system, if known.
+    pub disk_percent: Option<u8>,
 }
 
 /// A partition that should move and does not, and why.
@@ -129,6 +159,8 @@ pub struct Plan {
     pub moves: Vec<Move>,
     /// Partitions that should move but cannot.
     pub stays: Vec<Stay>,
+    /// The pinned partitions that the plan moves.
+    pub overridden_pins: Vec<(String, PartitionIndex)>,
     pub before: BTreeMap<NodeId, Load>,
     pub after: BTreeMap<NodeId, Load>,
 }
@@ -177,7 +209,7 @@ pub fn plan(fleet: &Fleet) -> Plan {
     let mut draft = Draft::of(fleet);
     let before = draft.loads.clone();
     draft.relocate_all(true);
-    draft.level();
+    draft.level(TOLERANCE_PERCENT);
     draft.level_leaders();
     draft.into_plan(before)
 }
@@ -231,6 +263,8 @@ struct Draft<'a> {
     stays: Vec<Stay>,
     /// The fleet's disks, with the copies of this plan.
     disks: Disks,
+    /// The size of the disk of each node that takes replicas, in percent of the largest.
+    disk_sizes: BTreeMap<NodeId, u64>,
 }
 
 impl<'a> Draft<'a> {
@@ -238,20 +272,25 @@ impl<'a> Draft<'a> {
         let loads = fleet.nodes.keys().map(|node| (*node, Load::default())).collect();
         let held = fleet.nodes.keys().map(|node| (*node, BTreeSet::new())).collect();
         let layout = RackLayout::new(fleet.nodes.iter().map(|(node, carrier)| (*node, carrier.rack.as_deref())));
-        let disks = fleet.disks.clone();
-        let mut draft =
-            Draft { fleet, layout, placed: Vec::new(), loads, held, fixed: BTreeSet::new(), stays: Vec::new(), disks };
+        let taking = fleet.nodes.iter().filter(|(_, carrier)| carrier.takes && !carrier.leaves);
+        let taking: Vec<NodeId> = taking.map(|(node, _)| *node).collect();
+        let mut draft = Draft {
+            fleet,
+            layout,
+            placed: Vec::new(),
+            loads,
+            held,
+            fixed: BTreeSet::new(),
+            stays: Vec::new(),
+            disks: fleet.disks.clone(),
+            disk_sizes: fleet.disks.relative_sizes(&taking),
+        };
         for (place, piece) in fleet.pieces.iter().enumerate() {
             draft.placed.push(piece.replicas.clone());
             for (rank, node) in piece.replicas.iter().enumerate() {
                 draft.count(place, *node, rank == 0, 1);
             }
-            let why = match () {
-                () if piece.is_changing => Some(Why::Changing),
-                () if piece.well.len() <= piece.replicas.len() / 2 => Some(Why::NoMajority),
-                () => None,
-            };
-            if let Some(why) = why {
+            if let Some(why) = piece.obstacle() {
                 draft.fixed.insert(place);
                 draft.stay(place, why);
             }
@@ -295,6 +334,15 @@ impl<'a> Draft<'a> {
 
     fn weight(&self, node: NodeId) -> u64 {
         self.loads.get(&node).map_or(0, |load| load.bytes + load.replicas as u64 * REPLICA_BYTES)
+    }
+
+    fn disk_size(&self, node: NodeId) -> u64 {
+        self.disk_sizes.get(&node).copied().unwrap_or(100)
+    }
+
+    /// The weight of `node` plus `more`, scaled to the size of the largest disk.
+    fn relative_weight(&self, node: NodeId, more: u64) -> u64 {
+        (self.weight(node) + more) * 100 / self.disk_size(node)
     }
 
     fn weight_of(&self, place: usize) -> u64 {
@@ -348,18 +396,11 @@ impl<'a> Draft<'a> {
     /// Moves replicas off the leaving nodes, the largest first.
     /// A rebalance also moves a replica if that spreads the partition more evenly across racks.
     fn relocate_all(&mut self, is_rebalance: bool) {
-        let mut order: Vec<usize> = (0..self.placed.len()).filter(|place| !self.fixed.contains(place)).collect();
-        order.sort_by_key(|place| (std::cmp::Reverse(self.fleet.pieces[*place].bytes), *place));
-        for place in order {
+        for place in self.movable_by_size() {
             for from in self.fleet.pieces[place].replicas.clone() {
                 let Some(carrier) = self.carrier(from) else { continue };
                 if carrier.leaves {
-                    match self.lightest(place, from, &[]) {
-                        Some(to) if is_rebalance => self.relocate_if_it_fits(place, from, to),
-                        Some(to) => self.relocate(place, from, to),
-                        None if self.has_free_node(place) => self.stay(place, Why::NoPlace(from)),
-                        None => self.stay(place, Why::NoNode(from)),
-                    }
+                    self.vacate(place, from, is_rebalance);
                 } else if !carrier.takes {
                     self.stay(place, Why::Down(from));
                 } else if is_rebalance
@@ -372,86 +413,71 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// The partitions that may move, the largest first.
+    fn movable_by_size(&self) -> Vec<usize> {
+        let mut order: Vec<usize> = (0..self.placed.len()).filter(|place| !self.fixed.contains(place)).collect();
+        order.sort_by_key(|place| (std::cmp::Reverse(self.fleet.pieces[*place].bytes), *place));
+        order
+    }
+
+    /// Moves the replica on `from` to the best other node, or records why it stays.
+    fn vacate(&mut self, place: usize, from: NodeId, must_fit: bool) {
+        match self.lightest(place, from, &[]) {
+            Some(to) if must_fit => self.relocate_if_it_fits(place, from, to),
+            Some(to) => self.relocate(place, from, to),
+            None if self.has_free_node(place) => self.stay(place, Why::NoPlace(from)),
+            None => self.stay(place, Why::NoNode(from)),
+        }
+    }
+
     /// The best node for the replica on `from`. Prefers a disk on which the copy fits, then the rack with the fewest
     /// replicas of the partition, then nodes outside `last`, then the lightest load.
     fn lightest(&self, place: usize, from: NodeId, last: &[NodeId]) -> Option<NodeId> {
         let may = self.fleet.nodes.keys().copied().filter(|to| self.may_go(place, from, *to));
         let crowding = |to: NodeId| self.layout.crowding(&self.replaced(place, from, to));
         let missing_bytes = |to: NodeId| self.disks.missing_bytes(&self.fleet.pieces[place], to);
-        may.min_by_key(|to| (missing_bytes(*to), crowding(*to), last.contains(to), self.weight(*to), *to))
+        let weight = |to: NodeId| self.relative_weight(to, self.weight_of(place));
+        may.min_by_key(|to| (missing_bytes(*to), crowding(*to), last.contains(to), weight(*to), *to))
     }
 
-    /// Moves replicas from nodes that carry more than the mean to those that carry less, until all are near it.
-    fn level(&mut self) {
-        let taking: Vec<NodeId> = self.fleet.nodes.keys().copied().filter(|node| self.takes(*node)).collect();
-        let total: u64 = taking.iter().map(|node| self.weight(*node)).sum();
-        let Some(mean) = total.checked_div(taking.len() as u64) else { return };
-        let slack = mean * TOLERANCE_PERCENT / 100;
-        while let Some((place, from, to)) = self.next_move(&taking, mean, slack) {
-            self.relocate(place, from, to);
-        }
-
-        // If unlimited disks would allow a further move, the plan says which disk is too small.
-        let disks = std::mem::take(&mut self.disks);
-        let wanted = self.next_move(&taking, mean, slack);
-        self.disks = disks;
-        if let Some((place, _, to)) = wanted
-            && let Some(shortage) = self.disks.shortage_with(&self.fleet.pieces[place], to)
-        {
-            self.stay(place, Why::NoSpace(shortage));
-        }
-    }
-
-    /// Each move lowers the sum of the squared loads, so balancing terminates.
-    fn next_move(&self, taking: &[NodeId], mean: u64, slack: u64) -> Option<(usize, NodeId, NodeId)> {
-        let mut order: Vec<(u64, NodeId)> = taking.iter().map(|node| (self.weight(*node), *node)).collect();
-        order.sort_unstable();
-        for (high, from) in order.iter().rev() {
-            for (low, to) in order.iter().take_while(|(low, _)| low < high) {
-                let near = *high <= mean + slack && *low + slack >= mean;
-                if near {
-                    break;
-                }
-                let wish = (high.saturating_sub(mean)).max(mean.saturating_sub(*low)).min((high - low) / 2);
-                if let Some(place) = self.best_piece(*from, *to, wish, high - low) {
-                    return Some((place, *from, *to));
+    fn into_plan(self, mut before: BTreeMap<NodeId, Load>) -> Plan {
+        let mut plan = Plan { stays: self.stays, after: self.loads, ..Plan::default() };
+        let mut growth: BTreeMap<NodeId, i64> = BTreeMap::new();
+        for (piece, to) in self.fleet.pieces.iter().zip(self.placed) {
+            for (loads, nodes) in [(&mut before, &piece.replicas), (&mut plan.after, &to)] {
+                if let Some(load) = nodes.first().and_then(|leader| loads.get_mut(leader)) {
+                    load.traffic += piece.traffic;
                 }
             }
-        }
-        None
-    }
+            if piece.replicas == to {
+                continue;
+            }
 
-    /// The heaviest partition up to `wish`, else the lightest below `gap`: a heavier one would only reverse the
-    /// imbalance.
-    fn best_piece(&self, from: NodeId, to: NodeId, wish: u64, gap: u64) -> Option<usize> {
-        let held = self.held.get(&from)?.iter().copied();
-        let movable: Vec<(u64, usize)> = held
-            .filter(|place| self.weight_of(*place) < gap && self.may_go(*place, from, to))
-            .filter(|place| self.crowding_change(*place, from, to).is_le())
-            .filter(|place| self.disks.shortage_with(&self.fleet.pieces[*place], to).is_none())
-            .map(|place| (self.weight_of(place), place))
-            .collect();
-        let fitting = movable.iter().filter(|(weight, _)| *weight <= wish);
-        let fitting = fitting.max_by_key(|(weight, place)| (*weight, std::cmp::Reverse(*place)));
-        fitting.or(movable.iter().min()).map(|(_, place)| *place)
-    }
-
-    fn into_plan(self, before: BTreeMap<NodeId, Load>) -> Plan {
-        let moves = self.fleet.pieces.iter().zip(&self.placed).filter(|(piece, to)| piece.replicas != **to);
-        let describe = |(piece, to): (&Piece, &Vec<NodeId>)| {
+            let stored_bytes = self.disks.stored_bytes(piece).cast_signed();
+            piece.replicas.iter().for_each(|node| *growth.entry(*node).or_default() -= stored_bytes);
+            to.iter().for_each(|node| *growth.entry(*node).or_default() += stored_bytes);
+            if piece.is_pinned {
+                plan.overridden_pins.push((piece.topic.clone(), piece.index));
+            }
             let copies = to.iter().filter(|node| !piece.replicas.contains(node)).count() as u64;
-            Move {
+            let from = piece.replicas.clone();
+            plan.moves.push(Move {
                 topic: piece.topic.clone(),
                 index: piece.index,
-                from: piece.replicas.clone(),
-                to: to.clone(),
+                from,
+                to,
                 bytes: piece.bytes * copies,
-            }
-        };
-        let mut moves: Vec<Move> = moves.map(describe).collect();
+            });
+        }
+
         // Leader changes copy nothing and come first. Small partitions follow, so that results show early.
-        moves.sort_by_key(|one| one.bytes);
-        Plan { moves, stays: self.stays, before, after: self.loads }
+        plan.moves.sort_by_key(|one| one.bytes);
+        for (loads, growth) in [(&mut before, BTreeMap::new()), (&mut plan.after, growth)] {
+            for (node, load) in loads {
+                load.disk_percent = self.disks.used_percent(*node, &growth);
+            }
+        }
+        Plan { before, ..plan }
     }
 }
 

@@ -13,7 +13,9 @@ mod transactions;
 pub use broker::{BROKER_KEYS, PRODUCER_ID_EXPIRATION, TRANSACTION_TIMEOUT_MAX};
 pub use group::{CLIENT_METRICS_KEYS, GROUP_KEYS};
 pub use hints::{BROKER_HINTS, HOURS_KEYS, REAUTH_KEY, UNKNOWN_BROKER_KEY};
-pub use own::{CLASSIC_DELIVERY_COUNT, OWN_KEYS, RECLAIM_HISTORY, THREE_FOR_TWO};
+pub use own::{
+    AUTOMATION, CLASSIC_DELIVERY_COUNT, OWN_KEYS, REBALANCE_AFTER, RECLAIM_HISTORY, REPAIR_AFTER, THREE_FOR_TWO,
+};
 use share::SHARE_KEYS;
 pub use topic::{REDIS_VALUE, TOPIC_KEYS};
 use transactions::TRANSACTION_KEYS;
@@ -147,7 +149,8 @@ fn level5_broker_key(name: &str) -> Option<&'static Key> {
 }
 
 fn level7_broker_key(name: &str) -> Option<&'static Key> {
-    if name == CLASSIC_DELIVERY_COUNT { find(OWN_KEYS, name) } else { None }
+    let is_level7 = [AUTOMATION, CLASSIC_DELIVERY_COUNT, REBALANCE_AFTER, REPAIR_AFTER].contains(&name);
+    if is_level7 { find(OWN_KEYS, name) } else { None }
 }
 
 /// The broker keys of all tables.

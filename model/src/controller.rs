@@ -26,7 +26,7 @@
 //! - Nodes: `nodes` registers them, and `retired` removes them.
 //! - Topics: `topics`, `partitions` and `internal`.
 //! - Replicas: `placement` chooses their nodes, `replicas` reassigns them, and `operations` tracks long-running work
-//!   such as a rebalance.
+//!   such as a rebalance. `automation` holds the state of automatic repairs and rebalances.
 //! - Configs: `configs` changes them, and `describe` and `share_settings` find the values that apply.
 //! - Virtual hosts, exchanges, queues, streams and policies: `topology`.
 //! - Users and their limits: `security` and `quotas`.
@@ -43,6 +43,7 @@
 //! - A rejected command changes nothing. If a command has several items, such as topics, each item has its own result.
 
 pub mod annotations;
+pub mod automation;
 pub mod capacity;
 pub mod configs;
 pub mod describe;
@@ -88,7 +89,7 @@ pub use image::{Image, Node, Snapshot, Topic};
 pub use journal::Changed;
 use migrations::MigrationCommand;
 pub use nodes::{Endpoint, Registration};
-pub use operations::{Duty, Operate, Operation, OperationKind, OperationState, Progress};
+pub use operations::{Automate, Duty, Operate, Operation, OperationKind, OperationState, Progress};
 pub use partitions::{CreatePartitions, MorePartitions};
 pub use placement::{Placing, Terms};
 pub use producer_ids::{AllocateProducerIds, ProducerIdBlock};

@@ -27,7 +27,7 @@ pub struct GroupId(pub u32);
 pub struct TopicId(pub [u8; 16]);
 
 /// A partition's number within its topic, from 0 (an i32 on Kafka's wire).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PartitionIndex(pub i32);
 
 impl ReplicaId {

@@ -12,6 +12,7 @@
 mod append;
 mod apply;
 pub mod assign;
+pub mod automation;
 pub mod balance;
 pub mod capacity;
 pub mod command;

@@ -115,8 +115,21 @@ pub const PRODUCER_ID_BLOCK_MAX: i64 = 1_000_000;
 
 /// Moves of one operation: one controller entry must describe them all; what is left over is planned anew.
 pub const OPERATION_MOVES_MAX: usize = 10_000;
-/// Partitions that all operations together change at a time, so that their copies leave room for clients.
+/// Partitions that all manual operations together change at a time, so that their copies leave room for clients. The
+/// automatic operation has the same limit for itself, so that neither kind can starve the other.
 pub const MOVES_AT_ONCE: usize = 8;
+/// Automatic copies that one node receives at a time. More would compete with its commits for the disk.
+pub const AUTOMATIC_COPIES_PER_NODE: usize = 2;
+/// The rate at which one node sends automatic copies, unless a limit is configured.
+pub const AUTOMATIC_COPY_BYTES_PER_SECOND: u64 = 50 << 20;
+/// How long the automation does not repeat what an operator has cancelled.
+pub const CANCEL_HOLD_MS: i64 = 3_600_000;
+/// How long a partition keeps a preferred leader that it got because of its traffic.
+pub const TRAFFIC_HOLD_MS: i64 = 3_600_000;
+/// The used share of a disk beyond which an automatic rebalance does not fill it.
+pub const REBALANCE_DISK_PERCENT_MAX: u8 = 80;
+/// The used share of a disk above which new partitions prefer other nodes.
+pub const PLACEMENT_DISK_PERCENT_MAX: u8 = 85;
 /// How long an operation waits for a silent target node. Longer than a restart or a reboot, after which a copy
 /// continues where it stopped.
 pub const TARGET_TIMEOUT_MINUTES: u64 = 5;

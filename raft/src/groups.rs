@@ -32,7 +32,7 @@ use crate::settings;
 use crate::sleep::rules::ClusterView;
 use crate::sleep::state::{NeedsCheck, SleepState};
 use crate::state_machine::{Raft, StateMachine};
-use crate::throttle::Throttle;
+use crate::throttle::Throttles;
 use crate::window::Windows;
 use crate::{Error, Group, Kind, Options, Terms, Transport, owner, quarantine};
 
@@ -53,7 +53,7 @@ struct Inner {
     reader: Reader,
     transport: Arc<dyn Transport>,
     gate: Arc<Gate>,
-    throttle: Arc<Throttle>,
+    throttles: Arc<Throttles>,
     windows: Arc<Windows>,
     open: Mutex<BTreeMap<GroupId, Slot>>,
     view: RwLock<Arc<ClusterView>>,
@@ -89,7 +89,7 @@ impl Drop for Reservation<'_> {
 impl RaftGroups {
     /// Hosts groups on one store and one transport.
     pub fn new(options: Options, writer: Writer, reader: Reader, transport: Arc<dyn Transport>) -> Self {
-        let throttle = Arc::new(Throttle::new(options.catch_up_bytes_per_second));
+        let throttles = Arc::new(Throttles::new(options.catch_up_bytes_per_second));
         let previous_leaderships = Mutex::new(PreviousLeaderships::new(options.led_at_shutdown.clone()));
         let inner = Inner {
             options,
@@ -97,7 +97,7 @@ impl RaftGroups {
             reader,
             transport,
             gate: Arc::new(Gate::new()),
-            throttle,
+            throttles,
             windows: Arc::default(),
             open: Mutex::default(),
             view: RwLock::default(),
@@ -116,7 +116,12 @@ impl RaftGroups {
     /// Sets the cluster's limit on catch-up traffic; 0 is no limit. The lower of it and `catch_up_bytes_per_second`
     /// applies.
     pub fn limit_catch_up(&self, bytes_per_second: u64) {
-        self.inner.throttle.limit(bytes_per_second);
+        self.inner.throttles.configured.limit(bytes_per_second);
+    }
+
+    /// Sets the groups that the cluster moves by itself, and the limit that they share while no other limit is set.
+    pub fn limit_automatic_copies(&self, groups: BTreeSet<GroupId>, bytes_per_second: u64) {
+        self.inner.throttles.limit_automatic(groups, bytes_per_second);
     }
 
     /// Opens a replica from its stored data, or empty. Data of an earlier replica on this node is destroyed first.
@@ -212,7 +217,7 @@ impl RaftGroups {
             replica,
             published: published.clone(),
             sleep_state: sleep_state.clone(),
-            throttle: self.inner.throttle.clone(),
+            throttles: self.inner.throttles.clone(),
             windows: self.inner.windows.clone(),
         }
     }

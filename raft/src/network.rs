@@ -24,7 +24,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::published::Published;
 use crate::settings::{FRAMES_IN_FLIGHT, HEARTBEAT_TIMEOUT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE};
 use crate::sleep::state::SleepState;
-use crate::throttle::Throttle;
+use crate::throttle::Throttles;
 use crate::types::{Ballot, Data, EntryPayload, LogId, Position, SetMembers, Snapshot, TypeConfig, Vote};
 use crate::window::{Window, Windows};
 use crate::wire::{self, Answer, Call, Candidacy, Rejection, Request};
@@ -46,7 +46,7 @@ pub(crate) struct Network {
     pub(crate) replica: ReplicaId,
     pub(crate) published: Arc<Published>,
     pub(crate) sleep_state: Arc<SleepState>,
-    pub(crate) throttle: Arc<Throttle>,
+    pub(crate) throttles: Arc<Throttles>,
     pub(crate) windows: Arc<Windows>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Peer {
     appends: Lane,
     published: Arc<Published>,
     sleep_state: Arc<SleepState>,
-    throttle: Arc<Throttle>,
+    throttles: Arc<Throttles>,
     window: Window,
 }
 
@@ -74,7 +74,7 @@ impl Network {
             appends,
             published: self.published.clone(),
             sleep_state: self.sleep_state.clone(),
-            throttle: self.throttle.clone(),
+            throttles: self.throttles.clone(),
             window: self.windows.of(to.node()),
         }
     }
@@ -159,7 +159,7 @@ impl Peer {
 
     /// The size limit of a request to a throttled learner; `None` for a voter, or without a throttle.
     fn step_bytes(&self) -> Option<usize> {
-        self.throttle.step_bytes().filter(|_| !self.published.is_voter(self.to))
+        if self.published.is_voter(self.to) { None } else { self.throttles.of(self.group).step_bytes() }
     }
 
     /// Splits the `nth` request of a stream for the throttle. The first request stays whole: it may be a probe for the
@@ -274,7 +274,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let steps = input.enumerate().flat_map(|(nth, request)| futures::stream::iter(self.steps(nth, request)));
         let paced = steps.then(|request| async {
             if self.step_bytes().is_some() {
-                self.throttle.pass(wire::entry_bytes(&request)).await;
+                self.throttles.of(self.group).pass(wire::entry_bytes(&request)).await;
             }
             (self.enter_window(&request).await, request)
         });
@@ -426,9 +426,9 @@ mod tests {
         let sleep_state = Arc::new(SleepState::new(group, Arc::default()));
         let transport = transport.clone();
         let windows = windows.clone();
-        let throttle = Arc::new(Throttle::new(0));
+        let throttles = Arc::new(Throttles::new(0));
         let replica = |node| ReplicaId::new(NodeId(node), 1);
-        let network = Network { transport, group, replica: replica(1), published, sleep_state, throttle, windows };
+        let network = Network { transport, group, replica: replica(1), published, sleep_state, throttles, windows };
         network.peer(replica(2), Lane::Append)
     }
 

@@ -1,9 +1,12 @@
 //! Limits the rate of appends to learners over all groups of a node, so that catching up leaves room for clients.
-//! Appends to voters are never throttled.
+//! Appends to voters are never throttled. If no limit is configured, the copies that the cluster makes by itself still
+//! share a default limit.
 //! Invariant: requests pass in their order of arrival.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use model::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -15,7 +18,34 @@ const STEP: Duration = Duration::from_millis(10);
 /// A smaller request is not worth its sync.
 const STEP_BYTES_MIN: u64 = 64 << 10;
 
-/// A rate that all learners share.
+/// A node's limits on the appends to learners.
+pub(crate) struct Throttles {
+    pub(crate) configured: Throttle,
+    automatic: Throttle,
+    /// The groups that an automatic repair or rebalance moves.
+    automatic_groups: Mutex<BTreeSet<GroupId>>,
+}
+
+impl Throttles {
+    /// `node_limit` is the limit in the node's settings; 0 is no limit.
+    pub(crate) fn new(node_limit: u64) -> Self {
+        Self { configured: Throttle::new(node_limit), automatic: Throttle::new(0), automatic_groups: Mutex::default() }
+    }
+
+    pub(crate) fn limit_automatic(&self, groups: BTreeSet<GroupId>, bytes_per_second: u64) {
+        self.automatic.limit(bytes_per_second);
+        *self.automatic_groups.lock() = groups;
+    }
+
+    /// The throttle that applies to the learners of `group`.
+    pub(crate) fn of(&self, group: GroupId) -> &Throttle {
+        let is_automatic =
+            self.configured.bytes_per_second().is_none() && self.automatic_groups.lock().contains(&group);
+        if is_automatic { &self.automatic } else { &self.configured }
+    }
+}
+
+/// A rate that several learners share.
 pub(crate) struct Throttle {
     /// The limit in the node's settings; 0 is no limit.
     node_limit: u64,
@@ -124,6 +154,16 @@ mod tests {
     async fn a_step_is_a_hundredth_of_a_second_but_worth_its_sync() {
         let steps = [0, 1_000, 100 << 20].map(|limit| Throttle::new(limit).step_bytes());
         assert_eq!(steps, [None, Some(64 << 10), Some(1 << 20)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn automatic_copies_have_a_default_limit_that_a_configured_one_replaces() {
+        let throttles = Throttles::new(0);
+        throttles.limit_automatic([GroupId(7)].into(), 1_000);
+        let limits = || [7, 8].map(|group| throttles.of(GroupId(group)).bytes_per_second());
+        assert_eq!(limits(), [Some(1_000), None]);
+        throttles.configured.limit(5_000);
+        assert_eq!(limits(), [Some(5_000); 2]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use node_cluster::access::Caller;
-use node_cluster::{ClusterAdmin, FeatureChange, OperationError};
+use node_cluster::{ClusterAdmin, FeatureChange, OperationError, Rebalancing};
 use node_services::handles::NodeHandles;
 
 use crate::checker::operations_finish::operations_deadline;
@@ -75,7 +75,7 @@ pub fn work(
 ) -> Option<BoxFuture<'static, ()>> {
     let cluster = ClusterAdmin::node(handles.cluster.clone());
     let asked = match *fault {
-        Fault::Rebalance => async move { cluster.rebalance(false).await.map(drop) }.boxed(),
+        Fault::Rebalance => async move { cluster.rebalance(Rebalancing::Replicas).await.map(drop) }.boxed(),
         Fault::Relocate { nth: number, ref to } => {
             let (topic, index) = nth(number)?;
             let to = to.iter().copied().map(NodeId).collect();

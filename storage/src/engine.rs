@@ -185,6 +185,14 @@ pub trait Engine: Send + Sync + 'static {
         self.disk_usage().map(|usage| usage.free)
     }
 
+    /// The used and the free space of the whole file system, including the files of other programs.
+    ///
+    /// # Errors
+    /// `Io`.
+    fn disk_size(&self) -> Result<u64, Error> {
+        self.disk_usage().map(|usage| usage.used.saturating_add(usage.free))
+    }
+
     /// The further space that completed writes will take when the engine flushes them. Never blocks.
     fn unflushed_bytes(&self) -> u64 {
         0

@@ -87,6 +87,10 @@ impl Engine for Guarded {
         self.engine.disk_free()
     }
 
+    fn disk_size(&self) -> Result<u64, Error> {
+        self.engine.disk_size()
+    }
+
     fn unflushed_bytes(&self) -> u64 {
         self.engine.unflushed_bytes()
     }

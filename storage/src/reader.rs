@@ -376,6 +376,14 @@ impl Reader {
         Ok(self.disk_free()?.saturating_sub(self.engine.unchecked().unflushed_bytes()))
     }
 
+    /// See [`Engine::disk_size`].
+    ///
+    /// # Errors
+    /// `Io`.
+    pub fn disk_size(&self) -> Result<u64, Error> {
+        self.engine.unchecked().disk_size()
+    }
+
     /// See [`Engine::file_system`].
     pub fn file_system(&self) -> Option<u64> {
         self.engine.unchecked().file_system()

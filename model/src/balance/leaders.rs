@@ -10,7 +10,7 @@ use crate::ids::NodeId;
 type Edges = BTreeMap<NodeId, BTreeMap<NodeId, BTreeSet<usize>>>;
 
 impl Draft<'_> {
-    fn may_lead(&self, place: usize, node: NodeId) -> bool {
+    pub(super) fn may_lead(&self, place: usize, node: NodeId) -> bool {
         let carrier = self.carrier(node).is_some_and(|carrier| carrier.takes && carrier.leads && !carrier.leaves);
         // A replica that this plan adds is in sync when its move ends.
         let piece = &self.fleet.pieces[place];
@@ -42,7 +42,7 @@ impl Draft<'_> {
         self.loads.get(&node).map_or(0, |load| load.leaders)
     }
 
-    fn lead(&mut self, place: usize, node: NodeId) {
+    pub(super) fn lead(&mut self, place: usize, node: NodeId) {
         let Some(rank) = self.placed[place].iter().position(|replica| *replica == node) else { return };
         let old = self.placed[place][0];
         self.placed[place][..=rank].rotate_right(1);

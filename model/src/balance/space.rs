@@ -1,4 +1,4 @@
-//! Decides whether the copies of a plan fit on the disks.
+//! Decides whether the copies of a plan fit on the disks, and how large a share of the data each disk should hold.
 //!
 //! Running and planned copies count in full. Space that a move frees counts only once its node reports it, because
 //! deleted data is reclaimed late. Nodes on one file system share its free space. A node that reports nothing, such as
@@ -20,6 +20,9 @@ use crate::units::rounded_bytes;
 #[serde(default)]
 pub struct DiskSpace {
     pub free_bytes: u64,
+    /// The used and the free space of the node's file system. 0 if unknown.
+    #[serde(skip_serializing_if = "is_default")]
+    pub size_bytes: u64,
     /// The free space that copies must leave.
     pub reserve_bytes: u64,
     /// Equal for the nodes that share a file system. `None` if unknown.
@@ -31,6 +34,14 @@ pub struct DiskSpace {
     /// Whether a replica on the node waits for disk space.
     #[serde(skip_serializing_if = "is_default")]
     pub is_waiting: bool,
+}
+
+impl DiskSpace {
+    /// The used share of the file system, rounded down. `None` if its size is unknown.
+    pub fn used_percent(self) -> Option<u8> {
+        let used = u128::from(self.size_bytes.saturating_sub(self.free_bytes));
+        (used * 100).checked_div(u128::from(self.size_bytes)).map(|percent| percent as u8)
+    }
 }
 
 /// A disk that cannot hold the copies that it would receive.
@@ -75,6 +86,40 @@ impl Disks {
         Self { reports, incoming: BTreeMap::new() }
     }
 
+    /// Raises every reserve, so that no copy fills a disk beyond `percent`.
+    pub(super) fn limit_use(&mut self, percent: u8) {
+        for report in self.reports.values_mut() {
+            report.reserve_bytes = report.reserve_bytes.max(report.size_bytes / 100 * u64::from(100 - percent));
+        }
+    }
+
+    /// The size of each node's disk, in percent of the largest one. Nodes on one file system divide it evenly. If any
+    /// size is unknown, all disks count as equal.
+    pub(super) fn relative_sizes(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, u64> {
+        let size = |node: &NodeId| {
+            let sharing = nodes.iter().filter(|other| self.share_file_system(*node, **other)).count() as u64;
+            self.reports.get(node).map_or(0, |report| report.size_bytes / sharing.max(1))
+        };
+        let sizes: Vec<u64> = nodes.iter().map(size).collect();
+        let largest = sizes.iter().copied().max().filter(|_| !sizes.contains(&0));
+        let percent = |size: u64| largest.map_or(100, |largest| (size as f64 * 100.0 / largest as f64).round() as u64);
+        nodes.iter().zip(&sizes).map(|(node, size)| (*node, percent(*size).max(1))).collect()
+    }
+
+    /// The used share of the disk of `node` once each node's stored data has grown by `growth` bytes, which may be
+    /// negative. `None` if the size of the disk is unknown.
+    pub(super) fn used_percent(&self, node: NodeId, growth: &BTreeMap<NodeId, i64>) -> Option<u8> {
+        let report = *self.reports.get(&node)?;
+        let sharing = growth.iter().filter(|(other, _)| self.share_file_system(node, **other));
+        let free_bytes = report.free_bytes.saturating_add_signed(-sharing.map(|(_, bytes)| bytes).sum::<i64>());
+        DiskSpace { free_bytes, ..report }.used_percent()
+    }
+
+    fn share_file_system(&self, node: NodeId, other: NodeId) -> bool {
+        let file_system = |node: NodeId| self.reports.get(&node).and_then(|report| report.file_system);
+        node == other || (file_system(node).is_some() && file_system(node) == file_system(other))
+    }
+
     /// Counts a copy of `piece` to `node`.
     pub(super) fn add_copy(&mut self, piece: &Piece, node: NodeId) {
         let bytes = self.stored_bytes(piece);
@@ -100,17 +145,19 @@ impl Disks {
 
     /// Estimates the size of a replica on disk. Nodes measure compression only for their whole store, so this takes the
     /// lowest saving among the partition's nodes.
-    fn stored_bytes(&self, piece: &Piece) -> u64 {
+    pub(super) fn stored_bytes(&self, piece: &Piece) -> u64 {
         let reports = piece.replicas.iter().filter_map(|node| self.reports.get(node));
         let saved_percent = reports.map(|report| report.compression_saved_percent).min().unwrap_or(0);
         piece.bytes - piece.bytes / 100 * u64::from(saved_percent.min(100))
     }
 
     fn shortage(&self, node: NodeId, further_bytes: u64) -> Option<Shortage> {
-        let own = self.reports.get(&node).filter(|_| !planted::is(Bug::CopyIgnoresReserve))?;
+        if !self.reports.contains_key(&node) || planted::is(Bug::CopyIgnoresReserve) {
+            return None;
+        }
         let mut shortage = Shortage { node, needed_bytes: further_bytes, free_bytes: u64::MAX, reserve_bytes: 0 };
         for (other, report) in &self.reports {
-            if *other == node || (own.file_system.is_some() && report.file_system == own.file_system) {
+            if self.share_file_system(node, *other) {
                 shortage.needed_bytes += self.incoming.get(other).copied().unwrap_or(0);
                 shortage.free_bytes = shortage.free_bytes.min(report.free_bytes);
                 shortage.reserve_bytes = shortage.reserve_bytes.max(report.reserve_bytes);

@@ -21,7 +21,7 @@ fn piece(place: usize, bytes: u64, replicas: &[u32]) -> Piece {
         bytes,
         replicas,
         well,
-        is_changing: false,
+        ..Piece::default()
     }
 }
 

@@ -175,11 +175,12 @@ impl<'a> EffectiveConfigs<'a> {
     }
 
     /// The built-in default of a broker config. A few defaults depend on the `storage.version` that the cluster was
-    /// created with, so that an upgrade does not change which data is deleted or what clients receive.
+    /// created with, so that an upgrade does not change which data is deleted or moved, or what clients receive.
     pub fn broker_default(self, key: &Key) -> Option<&'static str> {
         let first_level = self.image.settings.sections.founded_at;
         match key.name {
             RECLAIM_HISTORY if first_level.is_some() => Some("true"),
+            config::AUTOMATION if first_level >= Some(Level::V7.number()) => Some("true"),
             CLASSIC_DELIVERY_COUNT if first_level >= Some(Level::V7.number()) => Some("false"),
             _ => key.default,
         }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::controller::image::Settings;
+use crate::controller::sections::change_automation;
 use crate::controller::security::SecurityChange;
 use crate::controller::{Code, Error, Image, security};
 use crate::level::{Level, LevelTooLow};
@@ -161,8 +162,16 @@ pub(super) fn update_features(image: &mut Image, update: UpdateFeatures, is_upgr
 
     let results: Vec<_> = update.updates.iter().map(|update| check_feature(image, update, &known)).collect();
     if results.iter().all(Result::is_ok) {
+        let had_automation = image.settings.has(Level::V7);
         let levels = &mut Arc::make_mut(&mut image.settings).features;
         levels.extend(update.updates.into_iter().map(|update| (update.name, update.level)));
+
+        // Older releases did not record which nodes lack their share of the replicas. Once an operator enables
+        // automatic balancing in the upgraded cluster, its first plan therefore considers every node.
+        if !had_automation && !image.topics.is_empty() {
+            let nodes = image.nodes.keys().copied().collect();
+            change_automation(image, |state| state.newcomers = nodes);
+        }
         return results;
     }
     // One rejected update fails the whole request, as in Kafka.

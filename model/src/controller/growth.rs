@@ -8,8 +8,9 @@
 //! Invariant: node registrations, and commands that add nothing, are always admitted.
 
 use super::{
-    AlterReplicas, Code, Command, ConfigOp, ConfigResource, CreatePartitions, CreateTopics, Error, Image,
-    IncrementalChange, NewTopic, OpKind, Operate, Outcome, Partition, Placing, TopologyCommand, TopologyError, Wanted,
+    AlterReplicas, Automate, Code, Command, ConfigOp, ConfigResource, CreatePartitions, CreateTopics, Error, Image,
+    IncrementalChange, NewTopic, OpKind, Operate, Outcome, Partition, Placing, Progress, TopologyCommand,
+    TopologyError, Wanted,
 };
 use crate::balance::Move;
 use crate::config::{RECLAIM_HISTORY, RETENTION_KEYS};
@@ -29,6 +30,10 @@ const FRAME_BYTES: usize = 256;
 /// The most bytes that one replica adds to the metadata during a reassignment: its id, of up to 9 bytes, can appear in
 /// the partition's three lists `replicas`, `adding` and `removing`.
 const REPLICA_BYTES: usize = 3 * 9;
+
+/// The most bytes that one id or time takes in the JSON that stores the pinned partitions and the other state of
+/// automatic repairs and rebalances.
+const JSON_NUMBER_BYTES: usize = 24;
 
 /// The extra bytes of metadata that a stream needs compared with a queue: its topic's configs, and the entry that marks
 /// it as a stream.
@@ -128,18 +133,8 @@ impl MetadataSize<'_> {
             Command::IncrementalAlterConfigs(alter) => {
                 alter.changes.iter().map(|change| self.configs_growth(change)).sum()
             }
-            Command::Operate(Operate::Start { moves, .. }) => FRAME_BYTES + moves_growth(moves),
-            Command::Operate(Operate::Progress(progress)) => {
-                stored(&progress.done)
-                    + stored(&progress.changed)
-                    + stored(&progress.note)
-                    + moves_growth(&progress.more)
-            }
-            Command::Operate(Operate::Steer { note, .. }) => stored(note),
-            Command::Operate(Operate::Drain(_)) => FRAME_BYTES,
-            Command::Operate(Operate::Restore(_) | Operate::ForgetFounders) | Command::SwitchStreams(_) => {
-                NAME_BYTES_MAX
-            }
+            Command::Operate(operate) => self.operation_growth(operate),
+            Command::SwitchStreams(_) => NAME_BYTES_MAX,
             Command::SetArchive(Named(settings)) => {
                 if settings.is_on {
                     NAME_BYTES_MAX
@@ -171,6 +166,29 @@ impl MetadataSize<'_> {
         }
     }
 
+    fn operation_growth(self, operate: &Operate) -> usize {
+        // Most of these commands can also record that some nodes lack their share of the replicas.
+        let newcomers = FRAME_BYTES + self.image.nodes.len() * JSON_NUMBER_BYTES;
+        match operate {
+            Operate::Start { moves, .. }
+            | Operate::Automate(Named(
+                Automate::Repair { moves, .. }
+                | Automate::Rebalance { moves, .. }
+                | Automate::SpreadTraffic { moves, .. },
+            )) => FRAME_BYTES + newcomers + moves_growth(moves) + moves.len() * 2 * JSON_NUMBER_BYTES,
+            Operate::Progress(Progress { done, changed, more, note, .. }) => {
+                newcomers + stored(done) + stored(changed) + stored(note) + moves_growth(more)
+            }
+            Operate::Steer { note, .. } | Operate::Automate(Named(Automate::Withdraw { note, .. })) => {
+                newcomers + stored(note)
+            }
+            Operate::Automate(Named(Automate::Pin(groups))) => FRAME_BYTES + groups.len() * JSON_NUMBER_BYTES,
+            Operate::Automate(Named(Automate::Unpin(_) | Automate::LiftHolds)) => 0,
+            Operate::Drain(_) => FRAME_BYTES,
+            Operate::Restore(_) | Operate::ForgetFounders => NAME_BYTES_MAX,
+        }
+    }
+
     fn topics_growth(self, create: &CreateTopics) -> usize {
         if create.validate_only {
             return 0;
@@ -192,7 +210,7 @@ impl MetadataSize<'_> {
         };
         let placed = match new.assignments.is_empty() {
             true => usize::try_from(partitions).unwrap_or(0) * partition_bytes(replicas),
-            false => new.assignments.values().map(|nodes| partition_bytes(nodes.len())).sum(),
+            false => new.assignments.values().map(|nodes| partition_bytes(nodes.len()) + JSON_NUMBER_BYTES).sum(),
         };
         FRAME_BYTES + stored(&new.name) + stored(&new.configs) + placed
     }
@@ -205,7 +223,8 @@ impl MetadataSize<'_> {
             let Some(topic) = self.image.topic(&more.topic) else { return 0 };
             let new = usize::try_from(more.count).unwrap_or(0).saturating_sub(topic.partitions.len());
             let replicas = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
-            new * partition_bytes(replicas)
+            let pins = if more.assignments.is_some() { FRAME_BYTES + new * JSON_NUMBER_BYTES } else { 0 };
+            new * partition_bytes(replicas) + pins
         };
         create.topics.iter().map(grows).sum()
     }
@@ -316,7 +335,8 @@ fn replicas_growth(image: &Image, alter: &AlterReplicas) -> usize {
             // Count at least the partition's current replicas, because the reassignment may add each of them to the
             // list of replicas to remove.
             let present = image.any_topic(&change.topic).and_then(|topic| topic.partition(change.index));
-            nodes.len().max(present.map_or(0, |partition| partition.replicas.len())) * REPLICA_BYTES
+            let pin = if change.revision.is_none() { 2 * JSON_NUMBER_BYTES } else { 0 };
+            nodes.len().max(present.map_or(0, |partition| partition.replicas.len())) * REPLICA_BYTES + pin
         }
         Wanted::Before => 0,
         Wanted::Renewed(_) => REPLICA_BYTES,

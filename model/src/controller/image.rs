@@ -35,7 +35,7 @@ use crate::controller::annotations::Annotations;
 use crate::controller::features::Levels;
 use crate::controller::indexes::Indexes;
 use crate::controller::journal::{Changed, Journal};
-use crate::controller::sections::Sections;
+use crate::controller::sections::{Sections, change_automation};
 use crate::controller::topology::{Topology, VhostSnapshot, queues, strings};
 use crate::controller::{
     ConfigChange, ConfigResource, CreatedTopic, Duty, Endpoint, Operation, Partition, Retirements, annotations,
@@ -322,6 +322,13 @@ impl Image {
         // name.
         for partition in &topic.partitions {
             self.record_change(partition.group);
+        }
+        if topic.partitions.iter().any(|partition| self.automation().pins.contains(&partition.group)) {
+            change_automation(self, |state| {
+                for partition in &topic.partitions {
+                    state.pins.remove(&partition.group);
+                }
+            });
         }
         self.topics.remove(topic.name.as_str());
         self.indexes.remove(topic.id);

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::check;
 use crate::controller::placement::Terms;
+use crate::controller::sections::change_automation;
 use crate::controller::{Code, Error, Image, Node, Outcome, Topic};
 use crate::ids::{NodeId, StoreId};
 use crate::limits;
@@ -172,6 +173,11 @@ fn try_register(image: &mut Image, registration: Registration) -> Result<(bool, 
         return Ok((false, epoch));
     }
     let old = image.nodes.insert(id, Arc::new(node));
-    check!(old.is_none_or(|old| same(&old)), StoreNeverChanges, "node {id}");
+    check!(old.as_ref().is_none_or(|old| same(old)), StoreNeverChanges, "node {id}");
+
+    // A node that joins before the first topic is created needs no rebalance to get its share of the replicas.
+    if old.is_none() && !image.topics.is_empty() {
+        change_automation(image, |state| state.newcomers.extend([id]));
+    }
     Ok((true, epoch))
 }

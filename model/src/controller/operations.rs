@@ -1,4 +1,4 @@
-//! Records long-running operations: rebalances, partition moves, drains and decommissions.
+//! Records long-running operations: rebalances, repairs, partition moves, drains and decommissions.
 //!
 //! An operation can take hours, so it must survive a failover of the controller. Its plan and its progress are
 //! therefore part of the metadata. The controller's leader does the work: `scheduler` chooses the next moves, and the
@@ -6,6 +6,8 @@
 //!
 //! A drain or a decommission also gives its node a [`Duty`]. The duty outlasts the operation, until an operator returns
 //! the node to service or removes it.
+//!
+//! An operator starts most operations. The cluster starts *automatic* ones by itself, with the commands in `automatic`.
 //!
 //! Invariants: an ended operation never changes. Only a bounded number of ended operations is kept, each with its first
 //! few moves.
@@ -17,17 +19,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::balance::Move;
 use crate::check;
+use crate::controller::sections::change_automation;
 use crate::controller::{Code, Error, Image, Partition, Topic};
 use crate::ids::{NodeId, PartitionIndex};
 use crate::level::Level;
 use crate::limits;
 use crate::named::Named;
 
+mod automatic;
 mod move_state;
 mod scheduler;
 
+pub use automatic::Automate;
 pub use move_state::MoveState;
-pub use scheduler::{Round, Scheduler, Standing, TargetState};
+pub use scheduler::{Directive, Round, Scheduler, Standing, TargetState};
 
 /// A rebalance, partition move, drain or decommission, with its plan and progress. It is stored in the replicated
 /// metadata, so that it continues after the controller's leader changes.
@@ -73,14 +78,27 @@ pub enum OperationKind {
     Drain(NodeId),
     /// Moves all replicas away from a node, so that the node can be removed from the cluster.
     Decommission(NodeId),
+    /// Rebuilds the replicas of a node that stays down on other nodes. The cluster starts this by itself.
+    Repair(NodeId),
+    /// Gives new nodes their share of the replicas. The cluster starts this by itself.
+    AutomaticRebalance,
 }
 
 impl OperationKind {
+    /// The node that the operation takes out of service, by draining or decommissioning it.
     pub fn node(self) -> Option<NodeId> {
         match self {
             OperationKind::Drain(node) | OperationKind::Decommission(node) => Some(node),
-            OperationKind::Rebalance | OperationKind::Move => None,
+            OperationKind::Rebalance
+            | OperationKind::Move
+            | OperationKind::Repair(_)
+            | OperationKind::AutomaticRebalance => None,
         }
+    }
+
+    /// Whether the cluster starts operations of this kind without an operator.
+    pub fn is_automatic(self) -> bool {
+        matches!(self, OperationKind::Repair(_) | OperationKind::AutomaticRebalance)
     }
 }
 
@@ -137,6 +155,7 @@ pub enum Operate {
     /// Lowers the recorded initial size of the cluster to the current number of nodes. Otherwise, after nodes are
     /// removed, the default replication factor could exceed the number of nodes.
     ForgetFounders,
+    Automate(Named<Automate>),
 }
 
 /// A request to drain a node, that is, to transfer its partition leaderships to other nodes.
@@ -177,6 +196,15 @@ impl Operation {
     /// The planned partition moves that have not finished, each with its position in the plan.
     pub fn left(&self) -> impl Iterator<Item = (u32, &Move)> {
         (0..).zip(&self.moves).filter(|(place, _)| !self.done.contains(place))
+    }
+
+    /// The command with which the cluster cancels this operation by itself. Unlike an operator's cancellation, it does
+    /// not suspend automatic repairs or rebalances for an hour.
+    pub fn withdrawal(&self, note: String) -> Operate {
+        match self.kind.is_automatic() {
+            true => Operate::Automate(Named(Automate::Withdraw { id: self.id, note })),
+            false => Operate::Steer { id: self.id, to: OperationState::Cancelled, note },
+        }
     }
 
     /// Whether this operation decommissions a node that still holds a replica, and so must not finish. A new topic can
@@ -257,15 +285,30 @@ pub(super) fn operate(image: &mut Image, operate: Operate, now_ms: i64) -> Resul
         {
             Err(Error::new(Code::InvalidRequest, "the decommissioned node has received a new replica".to_owned()))
         }
-        Operate::Steer { id, to, note } => change_operation(image, id, now_ms, |operation| {
-            operation.note = note;
-            if to.is_end() { operation.end(to) } else { operation.state = to }
-        }),
+        Operate::Steer { id, to, note } => {
+            steer(image, id, to, note, now_ms)?;
+            if to == OperationState::Cancelled {
+                automatic::hold_after_cancel(image, id, now_ms);
+            }
+            Ok(id)
+        }
         Operate::Progress(progress) => {
+            automatic::keep_newcomers(image, progress.id, |place| progress.changed.contains_key(&place));
             change_operation(image, progress.id, now_ms, |operation| operation.take(progress))
         }
         Operate::Restore(node) => restore_node(image, node, now_ms),
+        Operate::Automate(Named(command)) => automatic::apply(image, command, now_ms),
     }
+}
+
+fn steer(image: &mut Image, id: u64, to: OperationState, note: String, now_ms: i64) -> Result<u64, Error> {
+    if to.is_end() {
+        automatic::keep_newcomers(image, id, |_| true);
+    }
+    change_operation(image, id, now_ms, |operation| {
+        operation.note = note;
+        if to.is_end() { operation.end(to) } else { operation.state = to }
+    })
 }
 
 fn start_operation(image: &mut Image, start: Start, started_ms: i64) -> Result<u64, Error> {
@@ -307,6 +350,11 @@ fn start_operation(image: &mut Image, start: Start, started_ms: i64) -> Result<u
         }
         image.duties.insert(node, duty);
     }
+    if kind == OperationKind::Move {
+        let groups = automatic::groups_of(image, &moves);
+        change_automation(image, |state| state.pins.extend(groups));
+    }
+
     let id = image.operations.last_key_value().map_or(0, |(last, _)| *last) + 1;
     let total = total.max(moves.len() as u32);
     let bytes = moves.iter().map(|one| one.bytes).sum();

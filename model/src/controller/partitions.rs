@@ -56,9 +56,12 @@ fn grow_topic(image: &mut Image, more: &MorePartitions, loads: &mut Loads) -> Re
             chosen.clone()
         }
     };
-    let more = topics::assign_groups(image, placed, known)?;
+    let first_group = image.next_group;
     let mut grown = Topic::clone(&topic);
-    grown.partitions.extend(more);
+    grown.partitions.extend(topics::assign_groups(image, placed, known)?);
+    if more.assignments.is_some() {
+        topics::pin_groups_from(image, first_group);
+    }
     check!(grown.partitions.len() == known + added, TopicIndexesAgree, "{} grew by another number", topic.name);
     image.put_topic(grown);
     Ok(())

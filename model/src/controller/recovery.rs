@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use self::placement::Placer;
 use super::placement::{Loads, Terms};
 use super::topology::TopologyChange;
-use super::{Duty, Image, Operate, Operation, OperationState, Snapshot, TopologyCommand};
+use super::{Duty, Image, Operation, Snapshot, TopologyCommand};
 use crate::balance::Move;
 use crate::check;
 use crate::controller::{operations, retired, topology};
@@ -233,7 +233,7 @@ fn release_nodes(image: &mut Image, terms: &Terms) {
         let is_about_dead_node = operation.kind.node().is_some_and(|node| terms.dead.contains(&node));
         if is_about_dead_node || operation.left().any(|(_, one)| is_moved(one)) {
             let note = "a recovery removed a node that the operation involves".to_owned();
-            let cancel = Operate::Steer { id: operation.id, to: OperationState::Cancelled, note };
+            let cancel = operation.withdrawal(note);
             let _cannot_fail = operations::operate(image, cancel, operation.changed_ms);
         }
     }

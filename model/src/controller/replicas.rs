@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::check;
 use crate::controller::placement::{Loads, Terms};
+use crate::controller::sections::change_automation;
 use crate::controller::topics::unknown_topic;
 use crate::controller::{Code, Error, Image, Topic};
 use crate::ids::{GroupId, NodeId, PartitionIndex, ReplicaId};
@@ -224,6 +225,12 @@ fn alter_partition(
                 return Err(Error::new(Code::InvalidReplicationFactor, message));
             }
             let wanted = partition.on(nodes);
+
+            // Only a Kafka client sends a reassignment without a version number. Its choice of nodes is protected from
+            // automatic rebalances, unless the request serves to change the replication factor.
+            if change.revision.is_none() && count == known {
+                change_automation(image, |state| state.pins.extend([partition.group]));
+            }
 
             // The same reassignment was already requested. Keep the assignment's version number, or the controller
             // would ignore the partition leader's report that the reassignment is done.

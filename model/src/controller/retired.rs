@@ -11,6 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::placement::Terms;
+use super::sections::change_automation;
 use super::{Code, Duty, Error, Image, Node, Outcome};
 use crate::check;
 use crate::ids::{NodeId, StoreId};
@@ -109,6 +110,7 @@ fn try_remove_node(image: &mut Image, node: NodeId, terms: &Terms) -> Result<u64
     }
     image.nodes.remove(&node);
     image.duties.remove(&node);
+    change_automation(image, |state| state.newcomers.retain(|other| *other != node));
     Arc::make_mut(&mut image.settings).nodes.remove(&node);
     Arc::make_mut(&mut image.retired).add(&known);
     Ok(known.epoch)

@@ -14,10 +14,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Image;
+use super::automation::AutomationState;
 use super::migrations::Migration;
 use super::quotas::Quotas;
 use super::security::Security;
 use super::topology::{Origin, SubjectStream};
+use crate::level::Level;
 use crate::named::is_default;
 
 /// The metadata that is stored with field names, so that releases can add fields: for example, users and quotas. A new
@@ -57,6 +59,10 @@ pub struct Sections {
     /// The migrations from other brokers, by name. Requires storage level 6 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub migrations: BTreeMap<String, Arc<Migration>>,
+    /// The pinned partitions, and the other state of automatic repairs and rebalances. Requires storage level 7
+    /// (`storage.version`).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub automation: Arc<AutomationState>,
 }
 
 /// The settings of the continuous backup: how often it creates a restore point, and how long it keeps each. The
@@ -78,6 +84,19 @@ impl Image {
 
     pub fn archive_settings(&self) -> Option<ArchiveSettings> {
         self.settings.sections.archive
+    }
+
+    pub fn automation(&self) -> &AutomationState {
+        &self.settings.sections.automation
+    }
+}
+
+/// Changes the pinned partitions or other state of the automatic repairs and rebalances. Does nothing while
+/// `storage.version` is below 7, because older releases could not read the result.
+pub(super) fn change_automation(image: &mut Image, change: impl FnOnce(&mut AutomationState)) {
+    if image.settings.has(Level::V7) {
+        let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
+        change(Arc::make_mut(&mut sections.automation));
     }
 }
 

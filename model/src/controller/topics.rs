@@ -14,6 +14,7 @@ use crate::controller::configs::rules;
 use crate::controller::image::Configs;
 use crate::controller::internal::reject_if_internal;
 use crate::controller::placement::{Loads, Terms};
+use crate::controller::sections::change_automation;
 use crate::controller::{Code, ConfigResource, Error, Image, Partition, Topic, internal};
 use crate::ids::{GroupId, NodeId, TopicId};
 use crate::planted::{self, Bug};
@@ -142,7 +143,21 @@ fn create_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<C
         return Ok(made);
     }
     check_new_topic(image, &new)?;
-    add_topic(image, new, loads)
+
+    let is_placed_manually = !new.assignments.is_empty();
+    let first_group = image.next_group;
+    let created = add_topic(image, new, loads)?;
+    if is_placed_manually {
+        pin_groups_from(image, first_group);
+    }
+    Ok(created)
+}
+
+/// Protects the partitions that a client has just created on nodes of its own choice from automatic rebalances. `first`
+/// is the Raft group id of the first such partition.
+pub(super) fn pin_groups_from(image: &mut Image, first: GroupId) {
+    let groups = (first.0..image.next_group.0).map(GroupId);
+    change_automation(image, |state| state.pins.extend(groups));
 }
 
 /// Assigns a new topic's replicas to nodes, and adds the topic to the metadata. The caller has validated its name, id

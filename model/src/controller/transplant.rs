@@ -1,7 +1,8 @@
 //! Converts the metadata in a backup into the metadata of a new cluster, whose nodes have new data directories.
 //!
 //! The new cluster keeps the topics, queues and settings. It gets its own id and nodes, and every partition is placed
-//! on those nodes as if it were new. Operations and the records of removed nodes are dropped.
+//! on those nodes as if it were new. Operations and the records of removed nodes are dropped. A pinned partition
+//! stays pinned only if the new cluster has all of its node ids.
 //!
 //! Invariants: no address of the original cluster remains. Equal inputs give equal images, so each node can restore the
 //! backup without contacting the others.
@@ -9,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::automation::AutomationState;
 use super::placement::{Loads, Terms};
 use super::{Error, Image, Node, Partition, Retirements, Snapshot};
 use crate::ids::{GroupId, NodeId, StoreId};
@@ -88,13 +90,20 @@ impl Snapshot {
     fn place_anew(&mut self, stores: &BTreeMap<NodeId, StoreId>) -> Result<(), Error> {
         let empty = Image::restore(Snapshot { nodes: self.nodes.clone(), ..Image::default().snapshot() });
         let mut loads = Loads::of(&empty, &Terms::default());
+        let old_pins = &self.settings.sections.automation.pins;
+        let mut pins = BTreeSet::new();
         for partition in self.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             let replication = partition.wanted().count().min(stores.len());
             let staying = partition.wanted().map(|replica| replica.node()).filter(|node| stores.contains_key(node));
             let nodes = loads.fill(staying.collect(), replication, 0)?;
             loads.add(&nodes);
+            if old_pins.contains(&partition.group) && partition.wanted().all(|old| nodes.contains(&old.node())) {
+                pins.insert(partition.group);
+            }
             *partition = Partition::new(partition.group, &nodes);
         }
+        Arc::make_mut(&mut self.settings.sections).automation =
+            Arc::new(AutomationState { pins, ..AutomationState::default() });
         Ok(())
     }
 }

@@ -141,6 +141,7 @@ impl Operate {
             Self::Start { kind, .. } => kind.level(),
             Self::Steer { .. } | Self::Progress(_) | Self::Restore(_) => V1,
             Self::Drain(_) | Self::ForgetFounders => V4,
+            Self::Automate(_) => V7,
         }
     }
 }
@@ -149,6 +150,7 @@ impl OperationKind {
     fn level(&self) -> Level {
         match self {
             Self::Rebalance | Self::Move | Self::Drain(_) | Self::Decommission(_) => V1,
+            Self::Repair(_) | Self::AutomaticRebalance => V7,
         }
     }
 }

@@ -14,7 +14,7 @@ use model::controller::operations::MoveState;
 use model::controller::{Image, Operation, OperationKind, OperationState};
 use model::{NodeId, PartitionIndex};
 use node_cluster::access::Caller;
-use node_cluster::await_news;
+use node_cluster::{Rebalancing, await_news};
 use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -33,6 +33,12 @@ pub struct Levelling {
     /// Balance only the leaders, without copying data.
     #[serde(default)]
     leaders_only: bool,
+}
+
+impl Levelling {
+    fn rebalancing(&self) -> Rebalancing {
+        if self.leaders_only { Rebalancing::Leaders } else { Rebalancing::Replicas }
+    }
 }
 
 /// The new placement of a partition's replicas.
@@ -63,7 +69,8 @@ pub enum Steering {
 
 fn view(operation: &Operation) -> OperationView {
     let kind = match operation.kind {
-        OperationKind::Rebalance => "rebalance",
+        OperationKind::Rebalance | OperationKind::AutomaticRebalance => "rebalance",
+        OperationKind::Repair(_) => "repair",
         OperationKind::Move => "move",
         OperationKind::Drain(_) => "drain",
         OperationKind::Decommission(_) => "decommission",
@@ -198,7 +205,7 @@ pub async fn plan(
     InBody(what): InBody<Levelling>,
 ) -> Result<Json<PlanView>, Problem> {
     await_news(&handles.cluster).await;
-    Ok(Json(PlanView::new(handles.cluster.planner().plan_rebalance(what.leaders_only).await)))
+    Ok(Json(PlanView::new(handles.cluster.planner().plan_rebalance(what.rebalancing()).await)))
 }
 
 /// Plans and starts a rebalance
@@ -211,7 +218,7 @@ pub async fn rebalance(
     Extension(caller): Extension<Caller>,
     InBody(what): InBody<Levelling>,
 ) -> Result<Json<Begun>, Problem> {
-    Ok(Json(Begun { operation: handles.cluster.operated_by(&caller)?.rebalance(what.leaders_only).await? }))
+    Ok(Json(Begun { operation: handles.cluster.operated_by(&caller)?.rebalance(what.rebalancing()).await? }))
 }
 
 /// Moves the replicas of a partition

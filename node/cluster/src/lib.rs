@@ -12,6 +12,7 @@
 //! | `membership` | bootstraps or joins a cluster, and lists its nodes |
 //! | `leadership` | fails over, and transfers leaderships |
 //! | `operations` | plans and runs rebalances, drains and decommissions |
+//! | `automation` | starts repairs and rebalances without an operator |
 //! | `replicas` | reports on the local replicas, compares them, and repairs damaged ones |
 //! | `verdict` | decides whether this node is healthy, slow or has failed |
 //! | `health` | decides whether this node is ready to serve |
@@ -21,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+mod automation;
 mod connections;
 #[cfg(test)]
 #[path = "../../../tests/golden.rs"]
@@ -47,7 +49,9 @@ use model::controller::security::{Operation, Permission, Resource};
 use node_base::Base;
 
 use crate::access::{Access, Alter, Caller, Forbidden, Guarded, Permit};
+use crate::operations::Observer;
 
+pub use automation::{Automation, AutomationReport, AutomationStatus};
 pub use connections::{
     BlockedConnections, CLIENT_NAME_BYTES_MAX, ClientScope, Connections, LimitReached, ListedChannel,
     RegisteredConnection,
@@ -63,7 +67,9 @@ pub use node_base::router::{NodeFault, Verdict, Verdicts};
 pub use node_base::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 pub use node_base::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
 pub use node_base::rpc::peer_requests::{Channels, DiskContents, Member, NodeState, Quorum};
-pub use operations::{DrainPlan, OperationError, Operations, Planner, Reassignments, check_added_replicas};
+pub use operations::{
+    DrainPlan, OperationError, Operations, Planner, Reassignments, Rebalancing, TrafficMeter, check_added_replicas,
+};
 pub use replicas::{Difference, Digests, LocalReplicas, repair};
 pub use reports::*;
 pub use security::{
@@ -95,7 +101,7 @@ struct Inner {
     leaders: Leaders,
     planner: Planner,
     operations: Operations,
-    reassignments: Reassignments,
+    automation: Automation,
     health: Health,
 }
 
@@ -111,8 +117,10 @@ impl Cluster {
         let digests = Digests::new(base.clone(), replicas.clone());
         let leaders = Leaders::new(base.clone(), replicas.clone());
         let planner = Planner::new(base.clone(), nodes.clone(), replicas.clone(), leaders.clone());
-        let operations = Operations::new(base.clone(), metadata.clone(), leaders.clone(), planner.clone());
-        let reassignments = Reassignments::new(base.clone(), metadata.clone());
+        let observer = Observer::new(base.clone(), metadata.clone());
+        let operations =
+            Operations::new(base.clone(), metadata.clone(), leaders.clone(), planner.clone(), observer.clone());
+        let automation = Automation::new(base.clone(), observer, planner.clone(), operations.clone());
         let health = Health::new(base.clone(), access.clone(), metadata.clone());
         Self(Arc::new(Inner {
             base,
@@ -128,7 +136,7 @@ impl Cluster {
             leaders,
             planner,
             operations,
-            reassignments,
+            automation,
             health,
         }))
     }
@@ -181,8 +189,12 @@ impl Cluster {
         &self.0.operations
     }
 
-    pub fn reassignments(&self) -> &Reassignments {
-        &self.0.reassignments
+    pub fn automation(&self) -> &Automation {
+        &self.0.automation
+    }
+
+    pub fn reassignments(&self) -> Reassignments {
+        Reassignments::new(self.0.base.clone(), self.0.metadata.clone())
     }
 
     pub fn health(&self) -> &Health {

@@ -20,6 +20,7 @@ pub mod outcome;
 pub(crate) mod placement;
 pub(crate) mod two_replicas;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,11 +81,19 @@ pub struct Metadata {
     /// The unused part of the block of producer ids that the controller has allocated to this node.
     producer_ids: Arc<tokio::sync::Mutex<Range<i64>>>,
     image_size: Arc<Mutex<ImageSize>>,
+    /// When an empty data directory last asked this node, as the controller's leader, to replace that of each node.
+    replacement_requests: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 impl Metadata {
     pub(crate) fn new(base: Arc<Base>, access: Access) -> Self {
-        Self { base, access, producer_ids: Arc::default(), image_size: Arc::default() }
+        Self {
+            base,
+            access,
+            producer_ids: Arc::default(),
+            image_size: Arc::default(),
+            replacement_requests: Arc::default(),
+        }
     }
 
     /// Runs a command on the controller's leader, and waits until this node's copy of the metadata contains the change.
@@ -176,10 +185,14 @@ impl Metadata {
         if let Some(rejection) = self.reject_unsupported_upgrade(&command, &image, image.nodes.keys().copied()) {
             return Ok(rejection);
         }
+        if let Command::Place { what: Placing::ReplaceStore(registration), .. } = &command {
+            self.replacement_requests.lock().insert(registration.id, Instant::now());
+        }
 
         // The controller's leader writes the list of nodes that it considers dead into the command, so that every
         // controller replica chooses the same nodes for new partitions when it applies the command.
         let command = placement::avoid_failed_nodes(command.on(self.terms(&image)), &image, &self.base.router);
+        let command = placement::avoid_full_disks(command, &image, &self.base.disk_spaces());
         let growth = match self.admit(&command, encoded.len(), &image, group.status_now().term) {
             Ok(growth) => growth,
             Err(outcome) => return Ok(controller::Reply { version: image.version, outcome }),
@@ -232,6 +245,12 @@ impl Metadata {
         let dead = image.nodes.keys().copied().filter(|node| self.base.router.is_given_up(*node)).collect();
         let replicas_per_node_max = u32::try_from(self.base.config.limits.partitions_max).unwrap_or(u32::MAX);
         Terms { dead, replicas_per_node_max }
+    }
+
+    /// How long ago a process with an empty data directory last asked to take the place of `node`. Only the
+    /// controller's leader learns of such requests.
+    pub(crate) fn replacement_asked_ago(&self, node: NodeId) -> Option<Duration> {
+        self.replacement_requests.lock().get(&node).map(Instant::elapsed)
     }
 
     /// Waits up to half a second until every live node has applied the metadata up to `version`. A client that has

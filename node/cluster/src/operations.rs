@@ -1,4 +1,4 @@
-//! Runs long administrative operations: rebalances, partition moves, drains and decommissions (ADR 008).
+//! Runs long administrative operations: rebalances, repairs, partition moves, drains and decommissions (ADR 008).
 //!
 //! Copying replicas can take hours, and must survive the failure of any node. An operation is therefore planned once
 //! (`planner`, `drain`) and stored in the controller with its list of *moves*, each of which reassigns one partition.
@@ -9,24 +9,32 @@
 //! Progress is stored in the controller too, so a new controller leader resumes the operation. A step that fails is
 //! retried in the next round. If an operation is cancelled or fails, the moves that are still copying are reverted.
 //!
+//! Before an automatic repair or rebalance starts further moves, the leader checks that its guards still hold.
+//! `observer` collects the facts for that, and `guards` has the words for each guard.
+//!
 //! While no operation is running or paused, the controller's leader adds replicas to internal topics, such as
 //! `__consumer_offsets`, that were created when the cluster had too few nodes.
 mod drain;
+pub(crate) mod guards;
+mod observer;
 mod planner;
 mod reassignments;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::automation::{Restraint, Situation};
 use model::balance::{DiskSpace, Fleet, Move, Risk, Shortage, Stay, Why};
 use model::controller::internal::has_shard_replication;
-use model::controller::operations::{MoveState, Round, Scheduler, Standing, TargetState};
+use model::controller::operations::{Directive, MoveState, Round, Scheduler, Standing, TargetState};
 use model::controller::{
-    self, AlterReplicas, Code, Command, Image, Operate, Operation, OperationKind, OperationState, Placing, Progress,
-    ReplicaChange, Terms, Wanted,
+    self, AlterReplicas, Automate, Code, Command, Image, Operate, Operation, OperationKind, OperationState, Placing,
+    Progress, ReplicaChange, Terms, Wanted,
 };
 use model::level::Level;
+use model::named::Named;
 use model::planted::{self, Bug};
 use model::{NodeId, PartitionIndex, limits};
 use node_base::config::log_targets::OPERATIONS as LOG_TARGET;
@@ -39,8 +47,10 @@ use crate::metadata::outcome;
 use crate::{Cluster, ClusterAdmin, Leaders, Metadata};
 
 pub use drain::DrainPlan;
-pub use planner::Planner;
+pub(crate) use observer::Observer;
+pub use planner::{Planner, Rebalancing};
 pub use reassignments::Reassignments;
+pub use traffic::TrafficMeter;
 
 /// How often the controller's leader checks each running rebalance, partition move, drain and decommission, to start
 /// further reassignments and record the progress.
@@ -159,23 +169,33 @@ pub async fn check_added_replicas(cluster: &Cluster, changes: &[ReplicaChange]) 
 impl ClusterAdmin {
     /// Starts moving replicas and leaderships so that they are spread evenly over the nodes. Returns the id of that
     /// operation, or `None` if nothing needs to move. Fails if none of the replicas that should move fits on its new
-    /// disk.
+    /// disk. An automatic rebalance that is in progress drops the moves that it has not started.
     ///
     /// # Errors
     /// See [`OperationError`].
-    pub async fn rebalance(&self, leaders_only: bool) -> Result<Option<u64>, OperationError> {
+    pub async fn rebalance(&self, what: Rebalancing) -> Result<Option<u64>, OperationError> {
         await_news(self).await;
-        let plan = self.planner().plan_rebalance(leaders_only).await;
+        let plan = self.planner().plan_rebalance(what).await;
         if plan.moves.iter().all(|one| one.targets().next().is_none()) {
             require_space(plan.shortages())?;
         }
 
         let mut moves = plan.moves;
         moves.truncate(limits::OPERATION_MOVES_MAX);
-        match moves.is_empty() {
-            true => Ok(None),
-            false => self.operations().begin(OperationKind::Rebalance, moves, 0).await.map(Some),
+        if moves.is_empty() {
+            // The plan counts the copies of an automatic rebalance as done, so the caller must wait for those.
+            let image = self.image();
+            let automatic = image.open_operations().find(|one| one.kind == OperationKind::AutomaticRebalance);
+            let running = automatic.filter(|one| what == Rebalancing::Replicas && one.state == OperationState::Running);
+            return Ok(running.map(|one| one.id));
         }
+
+        let token = rand::random();
+        let start = match what {
+            Rebalancing::Traffic => Operate::Automate(Named(Automate::SpreadTraffic { token, moves })),
+            _ => Operate::Start { token, kind: OperationKind::Rebalance, moves, total: 0 },
+        };
+        self.operations().operate(start).await.map(Some)
     }
 
     /// Starts reassigning one partition to the nodes in `to`, and returns an operation id for tracking the progress.
@@ -231,7 +251,7 @@ impl ClusterAdmin {
     pub async fn steer(&self, id: u64, to: OperationState) -> Result<(), OperationError> {
         if to == OperationState::Cancelled {
             await_news(self).await;
-            return self.operations().abort(id, to, "on demand".to_owned()).await;
+            return self.operations().abort(id, to, Operate::Steer { id, to, note: "on demand".to_owned() }).await;
         }
         self.operations().operate(Operate::Steer { id, to, note: String::new() }).await.map(drop)
     }
@@ -245,11 +265,18 @@ pub struct Operations {
     metadata: Metadata,
     leaders: Leaders,
     planner: Planner,
+    observer: Observer,
 }
 
 impl Operations {
-    pub(crate) fn new(base: Arc<Base>, metadata: Metadata, leaders: Leaders, planner: Planner) -> Self {
-        Self { base, metadata, leaders, planner }
+    pub(crate) fn new(
+        base: Arc<Base>,
+        metadata: Metadata,
+        leaders: Leaders,
+        planner: Planner,
+        observer: Observer,
+    ) -> Self {
+        Self { base, metadata, leaders, planner, observer }
     }
 
     /// Checks that the target nodes of a partition move are distinct, registered and alive. The controller would
@@ -284,7 +311,7 @@ impl Operations {
         self.operate(Operate::Start { token: rand::random(), kind, moves, total }).await
     }
 
-    pub(super) async fn operate(&self, operate: Operate) -> Result<u64, OperationError> {
+    pub(crate) async fn operate(&self, operate: Operate) -> Result<u64, OperationError> {
         Ok(outcome::operation(self.metadata.control(Permit::node(Command::Operate(operate))).await?.outcome)??)
     }
 
@@ -356,6 +383,9 @@ impl Operations {
         operation: &Operation,
         scheduler: &mut Scheduler<'_>,
     ) -> Result<(), OperationError> {
+        if operation.kind.is_automatic() {
+            scheduler.directive = self.directive(operation);
+        }
         let fleet = if scheduler.needs_fleet(operation) { Some(self.planner.fleet().await) } else { None };
         let Round { starts, mut progress, standing } = scheduler.round(operation, fleet);
 
@@ -375,8 +405,19 @@ impl Operations {
             Standing::Failed(note) => {
                 self.record(operation, progress).await?;
                 tracing::warn!(target: LOG_TARGET, operation = operation.id, note, "an operation has failed");
-                self.abort(operation.id, OperationState::Failed, note).await
+                let (id, to) = (operation.id, OperationState::Failed);
+                self.abort(id, to, Operate::Steer { id, to, note }).await
             }
+        }
+    }
+
+    /// Decides whether an automatic repair or rebalance may start further moves, from the nodes' present state.
+    fn directive(&self, operation: &Operation) -> Directive {
+        let image = self.base.image();
+        match Situation::new(&image, &self.observer.observe(&image)).restraint(operation) {
+            None => Directive::Proceed,
+            Some(Restraint::Wait(guard)) => Directive::Wait(guards::reason(&guard)),
+            Some(Restraint::Obsolete) => Directive::Drop,
         }
     }
 
@@ -476,13 +517,13 @@ impl Operations {
         Ok(())
     }
 
-    /// Marks a rebalance, partition move, drain or decommission as cancelled or failed. Partitions that are still being
-    /// copied return to their original replicas.
-    async fn abort(&self, id: u64, to: OperationState, note: String) -> Result<(), OperationError> {
+    /// Sends the `command` that marks a rebalance or other operation as cancelled or failed, as `to` says. Partitions
+    /// that are still being copied return to their original replicas.
+    pub(crate) async fn abort(&self, id: u64, to: OperationState, command: Operate) -> Result<(), OperationError> {
         // Read the operation's planned reassignments before ending it, because the controller then truncates that list,
         // and it is needed to revert them.
         let before = self.base.image().operations.get(&id).cloned();
-        let steered = self.operate(Operate::Steer { id, to, note }).await;
+        let steered = self.operate(command).await;
         let image = self.base.image();
         // The command to end the operation is retried if its response is lost, and the controller then rejects the
         // duplicate. Ignore the error if the operation is in fact cancelled or failed, as requested.

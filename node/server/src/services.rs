@@ -130,6 +130,7 @@ fn active_consumers(handles: &NodeHandles, of: Option<GroupId>) -> Vec<ActiveCon
 async fn serve(handles: &NodeHandles, request: PeerRequest) -> Result<PeerResponse, RemoteError> {
     let NodeHandles { cluster, groups, queues, .. } = handles;
     let connections = cluster.connections();
+    let metadata = cluster.metadata();
     let reports = queues.delivery().reports();
     Ok(match request {
         PeerRequest::HandOver { group, to } => {
@@ -137,10 +138,9 @@ async fn serve(handles: &NodeHandles, request: PeerRequest) -> Result<PeerRespon
         }
         PeerRequest::Quorum(group) => PeerResponse::Quorum(cluster.leaders().quorum_here(group)?),
         PeerRequest::Sizes => PeerResponse::Sizes(cluster.sizes_here()),
+        PeerRequest::Traffic => PeerResponse::Sizes(cluster.planner().traffic().of_led_partitions()),
         PeerRequest::TenantSizes => PeerResponse::Sizes(cluster.tenant_sizes_here()),
-        PeerRequest::Image(version) => {
-            cluster.metadata().await_image_here(version).await.map(|()| PeerResponse::Image)?
-        }
+        PeerRequest::Image(version) => metadata.await_image_here(version).await.map(|()| PeerResponse::Image)?,
         PeerRequest::State => PeerResponse::State(cluster.health().state_here()),
         PeerRequest::NearLimits => PeerResponse::NearLimits(Report(handles.monitor.near_limits_here())),
         PeerRequest::Duplicates => PeerResponse::Duplicates(Report(handles.peers.directory().duplicates())),

@@ -25,7 +25,7 @@ async fn a_plan_that_does_not_fit_is_rejected_with_the_figures() {
     let rejections = [
         admin.move_partition("t", PartitionIndex(0), [1, 2, 4].map(NodeId).to_vec()).await.unwrap_err(),
         admin.decommission(NodeId(3), false).await.unwrap_err(),
-        admin.rebalance(false).await.unwrap_err(),
+        admin.rebalance(Rebalancing::Replicas).await.unwrap_err(),
     ];
     for rejection in rejections {
         let text = rejection.to_string();

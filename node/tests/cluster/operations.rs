@@ -100,11 +100,11 @@ async fn a_new_node_is_filled_while_the_controller_moves_and_nothing_is_lost() {
     ready(nodes[3].handles()).await;
     let handles = nodes[0].handles();
     eventually("node 4 lives", || handles.is_alive(NodeId(4))).await;
-    let plan = handles.cluster.planner().plan_rebalance(false).await;
+    let plan = handles.cluster.planner().plan_rebalance(Rebalancing::Replicas).await;
     assert!(!plan.moves.is_empty() && plan.stays.is_empty(), "{plan:?}");
-    let id = operating(&handles.cluster).rebalance(false).await.unwrap().unwrap();
+    let id = operating(&handles.cluster).rebalance(Rebalancing::Replicas).await.unwrap().unwrap();
     assert!(
-        matches!(operating(&handles.cluster).rebalance(false).await, Err(OperationError::Refused(_))),
+        matches!(operating(&handles.cluster).rebalance(Rebalancing::Replicas).await, Err(OperationError::Refused(_))),
         "one at a time"
     );
     let leader = handles.controller();
@@ -335,12 +335,14 @@ async fn a_rebalance_counts_real_leaders_and_gives_leaderships_back() {
     let (preferred, handles) = (NodeId(placed[0]), brokers[placed[1] as usize - 1]);
     // On a busy machine a handover can fail, so both are repeated.
     let there_and_back = async {
-        while handles.cluster.planner().plan_rebalance(true).await.before[&handles.node_id()].leaders == 0 {
+        while handles.cluster.planner().plan_rebalance(Rebalancing::Leaders).await.before[&handles.node_id()].leaders
+            == 0
+        {
             drop(operating(&handles.cluster).transfer(partition, Some(handles.node_id())).await);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         while handles.leader(GroupId::FIRST_PARTITION).node != Some(preferred) {
-            if let Ok(Some(id)) = operating(&handles.cluster).rebalance(true).await {
+            if let Ok(Some(id)) = operating(&handles.cluster).rebalance(Rebalancing::Leaders).await {
                 finished(handles, id).await;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -367,7 +369,16 @@ async fn an_exclusive_queue_stays_with_its_connection_through_a_drain_and_a_reba
     topic(&brokers, "t", 3, 3).await;
     let reply = reply_queue(brokers[1]).await;
     let handles = brokers[0];
-    assert!(handles.cluster.planner().plan_rebalance(false).await.moves.iter().all(|one| one.topic != reply));
+    assert!(
+        handles
+            .cluster
+            .planner()
+            .plan_rebalance(Rebalancing::Replicas)
+            .await
+            .moves
+            .iter()
+            .all(|one| one.topic != reply)
+    );
 
     finished(handles, drained(handles, 2).await).await;
     assert_eq!((handles.image().duty(NodeId(2)), nodes_of(handles, &reply, 0)), (Some(Duty::Drained), vec![2]));

@@ -11,7 +11,7 @@ use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaKey, QuotaName};
 use model::controller::sections::ArchiveSettings;
 use model::controller::topology::{ExchangeSpec, StreamSwitch, TopologyChange};
 use model::controller::{
-    AllocateProducerIds, AlterConfigs, AlterReplicas, Command, ConfigOp, ConfigResource, CreatePartitions,
+    AllocateProducerIds, AlterConfigs, AlterReplicas, Automate, Command, ConfigOp, ConfigResource, CreatePartitions,
     CreateTopics, DeleteTopics, Endpoint, FeatureUpdate, FirstLevel, IncrementalAlterConfigs, IncrementalChange,
     MorePartitions, NewTopic, OpKind, Operate, OperationKind, OperationState, Placing, Progress, Registration,
     ReplicaChange, ReportReplicas, Terms, TopicRef, TopologyCommand, UpdateFeatures, Wanted,
@@ -211,12 +211,15 @@ fn long_work() {
             Restore: Operate::Restore(NodeId(2));
             Drain: Operate::Drain(Named(model::controller::operations::Drain { token: 7, node: NodeId(2), total: 12 }));
             ForgetFounders: Operate::ForgetFounders;
+            Automate: Operate::Automate(Named(Automate::LiftHolds));
         });
         variants!(golden, OperationKind {
             Rebalance: OperationKind::Rebalance;
             Move: OperationKind::Move;
             Drain: OperationKind::Drain(NodeId(2));
             Decommission: OperationKind::Decommission(NodeId(300));
+            Repair: OperationKind::Repair(NodeId(300));
+            AutomaticRebalance: OperationKind::AutomaticRebalance;
         });
         variants!(golden, OperationState {
             Running: OperationState::Running;
@@ -278,4 +281,20 @@ pub(super) fn migration_record() -> Migration {
         },
         reported_ms: 2_000,
     }
+}
+
+#[test]
+fn automation() {
+    let pin = |golden: &mut Golden, name: &str, command: &Automate| pin(golden, name, &Named(command.clone()));
+    check("7/automation", |golden| {
+        variants!(golden, Automate {
+            Repair: Automate::Repair { token: u64::MAX / 3, node: NodeId(3), moves: vec![one_move()] };
+            Rebalance: Automate::Rebalance { token: 7, newcomers: [NodeId(4)].into(), moves: vec![one_move()] };
+            Withdraw: Automate::Withdraw { id: 3, note: "not needed".to_owned() };
+            LiftHolds: Automate::LiftHolds;
+            Pin: Automate::Pin([GroupId(1024)].into());
+            Unpin: Automate::Unpin([GroupId(1024)].into());
+            SpreadTraffic: Automate::SpreadTraffic { token: 7, moves: vec![one_move()] };
+        });
+    });
 }

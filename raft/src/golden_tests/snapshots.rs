@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::controller::annotations::Annotations;
+use model::controller::automation::AutomationState;
 use model::controller::configs::ConfigChange;
 use model::controller::image::{Node, Settings, Snapshot, Topic};
 use model::controller::quotas::{QuotaChange, QuotaEntity};
@@ -249,6 +250,19 @@ fn disk_quotas() {
     machine.apply(at, Command::SetQuotas(Named(changes.to_vec())), &mut Out::default());
     let sections = Sections { quotas: machine.image().quotas().clone(), ..Sections::default() };
     check("6/disk-quotas", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
+fn automation() {
+    let automation = AutomationState {
+        pins: [GroupId(1024)].into(),
+        newcomers: [NodeId(4)].into(),
+        repair_cancelled_ms: Some(1_800_000_000_000),
+        rebalance_cancelled_ms: Some(1_800_000_000_001),
+        traffic_moves_ms: [(1025, 1_800_000_000_002)].into(),
+    };
+    let sections = Sections { automation: automation.into(), ..Sections::default() };
+    check("7/automation-state", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
 }
 
 #[test]

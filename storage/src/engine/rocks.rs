@@ -412,6 +412,11 @@ impl Engine for RocksEngine {
         Ok(device::capacity(&self.path)?.free)
     }
 
+    fn disk_size(&self) -> Result<u64, Error> {
+        let capacity = device::capacity(&self.path)?;
+        Ok(capacity.used + capacity.free)
+    }
+
     fn unflushed_bytes(&self) -> u64 {
         self.unflushed.load(Ordering::Relaxed)
     }

@@ -9,7 +9,11 @@
 //! The operation stores two facts for that. A skipped move is never marked as done. An *overtaken* move, whose
 //! partition was deleted or reassigned by another command, is marked as done, with an empty list of nodes.
 //!
-//! Invariant: at most [`MOVES_AT_ONCE`] moves are copying, including those of paused operations.
+//! An automatic operation yields to manual ones: it drops a waiting move if a manual operation plans to move the same
+//! partition. It also obeys a [`Directive`], which says whether the reasons for starting it still hold.
+//!
+//! Invariants: at most [`MOVES_AT_ONCE`] manual moves are copying, including those of paused operations, and at most as
+//! many automatic ones. A node receives at most [`AUTOMATIC_COPIES_PER_NODE`] automatic copies at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +21,7 @@ use super::{MoveState, Operation, OperationKind, Progress};
 use crate::balance::{self, Fleet, Move};
 use crate::controller::{Duty, Image};
 use crate::ids::{NodeId, PartitionIndex};
-use crate::limits::{MOVES_AT_ONCE, TARGET_TIMEOUT_MINUTES};
+use crate::limits::{AUTOMATIC_COPIES_PER_NODE, MOVES_AT_ONCE, TARGET_TIMEOUT_MINUTES};
 use crate::planted::{self, Bug};
 
 /// The most partition names in one list of an operation's status text, such as the list of skipped moves. The text is
@@ -56,6 +60,18 @@ impl TargetState {
     }
 }
 
+/// What happens to the moves of an automatic repair or rebalance that have not started yet. Copies in progress always
+/// continue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Directive {
+    #[default]
+    Proceed,
+    /// The moves wait, and this text tells the operator why.
+    Wait(String),
+    /// The moves are removed from the plan, for example because the node that a repair replaces has returned.
+    Drop,
+}
+
 /// Whether an operation that moves partitions, such as a rebalance, must continue, has completed or has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
@@ -80,12 +96,14 @@ pub struct Round {
 }
 
 /// Decides which partition moves of the running rebalances and other operations start next. One limit on concurrent
-/// moves applies to all operations together.
+/// moves applies to all manual operations together.
 pub struct Scheduler<'a> {
     image: &'a Image,
     targets: BTreeMap<NodeId, TargetState>,
-    /// How many more partition moves may start before the cluster reaches its limit on concurrent moves.
+    /// How many more moves of manual operations may start before they reach the limit on concurrent moves.
     free: usize,
+    /// Whether the automatic repair or rebalance, if one is running, may start further moves.
+    pub directive: Directive,
 }
 
 impl<'a> Scheduler<'a> {
@@ -97,7 +115,8 @@ impl<'a> Scheduler<'a> {
             let duty = if image.duty(node) == Some(Duty::Leaving) { TargetState::Leaving } else { TargetState::Ready };
             targets.insert(node, state_of(node).max(duty));
         }
-        Self { image, targets, free: MOVES_AT_ONCE.saturating_sub(copying(image).len()) }
+        let free = MOVES_AT_ONCE.saturating_sub(copying(image, false).len());
+        Self { image, targets, free, directive: Directive::Proceed }
     }
 
     /// Whether `operation` must choose new destinations for partition moves whose target node is long dead or
@@ -115,10 +134,12 @@ impl<'a> Scheduler<'a> {
         let mut round = Round::default();
         let mut given_up = 0;
         let mut obstacles = BTreeSet::new();
-        let claimed = self.claimed_later(operation);
+        let claimed = self.claimed_by_others(operation);
+        let mut automatic = copying(self.image, true);
         for (place, one) in operation.left() {
             let state = match self.image.move_state(one) {
                 MoveState::Waiting if claimed.contains(&(one.topic.as_str(), one.index)) => MoveState::Overtaken,
+                MoveState::Waiting if self.is_dropped(operation, one) => MoveState::Overtaken,
                 state => state,
             };
             match (state, self.obstacle(one)) {
@@ -141,6 +162,12 @@ impl<'a> Scheduler<'a> {
                     }
                 }
                 (_, Some((target, node))) => drop(obstacles.insert(target.describe(node))),
+                (MoveState::Waiting, None) if operation.kind.is_automatic() => {
+                    if self.directive == Directive::Proceed && may_join(&automatic, one) {
+                        automatic.push(one);
+                        round.starts.insert(place, one.clone());
+                    }
+                }
                 (MoveState::Waiting, None) if self.free > 0 => {
                     self.free -= 1;
                     round.starts.insert(place, one.clone());
@@ -149,6 +176,11 @@ impl<'a> Scheduler<'a> {
             }
         }
 
+        if let Directive::Wait(reason) = &self.directive
+            && operation.kind.is_automatic()
+        {
+            obstacles.insert(reason.clone());
+        }
         if !obstacles.is_empty() {
             round.progress.note = format!("waiting because {}", Vec::from_iter(obstacles).join(" and "));
         }
@@ -156,15 +188,27 @@ impl<'a> Scheduler<'a> {
         round
     }
 
-    /// The partitions that operations newer than `operation` still plan to move. The older operation skips these
-    /// partitions unless it is already copying them, or the two could move a partition back and forth forever. Empty if
-    /// `operation` is a decommission, which must move every replica off its node.
-    fn claimed_later(&self, operation: &Operation) -> BTreeSet<(&'a str, PartitionIndex)> {
-        if matches!(operation.kind, OperationKind::Decommission(_)) {
-            return BTreeSet::new();
+    /// The partitions that `operation` must leave to other operations, unless it is already copying them. Otherwise,
+    /// two operations could move a partition back and forth forever. An automatic operation yields to all others, and a
+    /// manual one to newer manual ones. A decommission never yields, because it must move every replica off its node.
+    fn claimed_by_others(&self, operation: &Operation) -> BTreeSet<(&'a str, PartitionIndex)> {
+        let has_priority = |other: &Operation| match operation.kind {
+            OperationKind::Decommission(_) => false,
+            kind => !other.kind.is_automatic() && (kind.is_automatic() || other.id > operation.id),
+        };
+        let others = self.image.open_operations().filter(|other| has_priority(other));
+        others.flat_map(|other| other.left()).map(|(_, one)| (one.topic.as_str(), one.index)).collect()
+    }
+
+    /// Whether an automatic operation must give up a move that has not started, because the operation is not needed any
+    /// more, or because an operator has pinned the partition since the rebalance was planned.
+    fn is_dropped(&self, operation: &Operation, one: &Move) -> bool {
+        let partition = self.image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index));
+        let is_pinned = partition.is_some_and(|partition| self.image.automation().pins.contains(&partition.group));
+        match operation.kind {
+            OperationKind::AutomaticRebalance if is_pinned && !planted::is(Bug::PinIgnored) => true,
+            kind => kind.is_automatic() && self.directive == Directive::Drop,
         }
-        let later = self.image.open_operations().filter(|other| other.id > operation.id);
-        later.flat_map(|other| other.left()).map(|(_, one)| (one.topic.as_str(), one.index)).collect()
     }
 
     fn standing(&self, operation: &Operation, round: &Round, given_up: usize) -> Standing {
@@ -180,7 +224,8 @@ impl<'a> Scheduler<'a> {
         // A partition move that is stuck copying to a long-dead or decommissioned node still counts toward the limit on
         // concurrent moves, because it resumes if the node returns. If stuck moves fill that limit, no other move can
         // start, so the operation must fail.
-        let blocking = copying(self.image).into_iter().filter(|one| self.is_given_up(one)).count();
+        let copying = copying(self.image, operation.kind.is_automatic());
+        let blocking = copying.into_iter().filter(|one| self.is_given_up(one)).count();
         if given_up < left.len() && blocking < MOVES_AT_ONCE {
             return Standing::Unfinished;
         }
@@ -198,7 +243,11 @@ impl<'a> Scheduler<'a> {
             parts.push(format!("skipped {} move(s) because {reason}: {}", moves.len(), names(moves)));
         }
         parts.extend(overtaken_note(operation, &round.progress));
-        Standing::Failed(format!("{}. Start the operation again for a new plan", parts.join("; ")))
+        let next_step = match operation.kind.is_automatic() {
+            true => "The cluster makes a new plan by itself",
+            false => "Start the operation again for a new plan",
+        };
+        Standing::Failed(format!("{}. {next_step}", parts.join("; ")))
     }
 
     fn state_of(&self, node: NodeId) -> TargetState {
@@ -229,10 +278,20 @@ impl<'a> Scheduler<'a> {
     }
 }
 
-/// The partition moves that are copying data now, across all running and paused operations.
-fn copying(image: &Image) -> Vec<&Move> {
-    let left = image.open_operations().flat_map(|operation| operation.left());
+/// The partition moves that are copying data now, in either the automatic or the manual operations, including paused
+/// ones.
+fn copying(image: &Image, is_automatic: bool) -> Vec<&Move> {
+    let operations = image.open_operations().filter(|operation| operation.kind.is_automatic() == is_automatic);
+    let left = operations.flat_map(|operation| operation.left());
     left.map(|(_, one)| one).filter(|one| image.move_state(one) == MoveState::Copying).collect()
+}
+
+/// Whether the limits on automatic copies allow the move `next` to start beside the moves that are `running`.
+fn may_join(running: &[&Move], next: &Move) -> bool {
+    let incoming = |node: NodeId| running.iter().filter(|one| one.targets().any(|target| target == node)).count();
+    let is_within_limits =
+        running.len() < MOVES_AT_ONCE && next.targets().all(|node| incoming(node) < AUTOMATIC_COPIES_PER_NODE);
+    is_within_limits || planted::is(Bug::AutomaticCopiesUnlimited)
 }
 
 /// A status text that names the partitions that the operation did not move because another command deleted or
@@ -247,7 +306,12 @@ fn overtaken_note(operation: &Operation, progress: &Progress) -> Option<String> 
     if overtaken.is_empty() {
         return None;
     }
-    Some(format!("{} partition(s) were deleted or reassigned meanwhile: {}", overtaken.len(), names(&overtaken)))
+    let fate = match operation.kind {
+        OperationKind::Repair(node) => format!("were left alone because node {node} returned or an operator took over"),
+        OperationKind::AutomaticRebalance => "were left alone because an operator took over".to_owned(),
+        _ => "were deleted or reassigned meanwhile".to_owned(),
+    };
+    Some(format!("{} partition(s) {fate}: {}", overtaken.len(), names(&overtaken)))
 }
 
 fn names(moves: &[&Move]) -> String {

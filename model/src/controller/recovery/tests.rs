@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::controller::topology::{DEFAULT_VHOST, NewQueue, Owner, QueueSpec};
-use crate::controller::{Node, OperationKind, Partition, Topic};
+use crate::controller::{Node, Operate, OperationKind, Partition, Topic};
 use crate::controller::{operations, topology};
 use crate::ids::{PartitionIndex, StoreId, TopicId};
 

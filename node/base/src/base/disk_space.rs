@@ -19,6 +19,7 @@ impl Base {
     pub fn disk_space(&self) -> Option<DiskSpace> {
         Some(DiskSpace {
             free_bytes: self.log_reader.disk_spare().ok()?,
+            size_bytes: self.log_reader.disk_size().ok()?,
             reserve_bytes: self.reserve.bytes(),
             file_system: self.log_reader.file_system(),
             compression_saved_percent: self.conditions.compression_saved_percent.load(Ordering::Relaxed),

@@ -82,6 +82,7 @@ fn peer_requests() {
             Migrations: PeerRequest::Migrations;
             Duplicates: PeerRequest::Duplicates;
             Recovery: PeerRequest::Recovery(Named(RecoveryCall::Survey));
+            Traffic: PeerRequest::Traffic;
         });
     });
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::balance::DiskSpace;
+use model::planted::{self, Bug};
 use model::{GroupId, NodeId};
 use tokio::time::Instant;
 
@@ -194,10 +195,17 @@ impl Router {
 
     /// Whether neither this node nor any other has heard `node` for `time`. Counts from this node's start at most.
     pub fn is_silent_for(&self, node: NodeId, time: Duration) -> bool {
+        self.silence(node).is_some_and(|silence| silence >= time)
+    }
+
+    /// How long neither this node nor any other has heard `node`; `None` while any node does. Counts from this node's
+    /// start at most.
+    pub fn silence(&self, node: NodeId) -> Option<Duration> {
         let silent_beyond_slack = |peer: &Peer| peer.seen.elapsed().saturating_sub(peer.slack);
         let silent = self.peers.read().get(&node).map_or(self.uptime(), silent_beyond_slack);
-        let silent = self.witnessed_ago(node).map_or(silent, |ago| ago.min(silent));
-        node != self.node && silent >= time.max(self.dead_after)
+        let witnessed_ago = self.witnessed_ago(node).filter(|_| !planted::is(Bug::RepairIgnoresWitnesses));
+        let silent = witnessed_ago.map_or(silent, |ago| ago.min(silent));
+        (node != self.node && silent >= self.dead_after).then_some(silent)
     }
 
     /// The other nodes that are alive.

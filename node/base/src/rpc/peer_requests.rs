@@ -131,6 +131,8 @@ pub enum PeerRequest {
     /// The members for which the receiver has recently rejected a second process.
     Duplicates,
     Recovery(Named<RecoveryCall>),
+    /// The bytes written per second to each partition that the receiver leads; answered by `Sizes`.
+    Traffic,
 }
 
 /// The response to the [`PeerRequest`] of the same name.
@@ -406,7 +408,7 @@ impl PeerRequest {
             },
             Self::Backup(..) => V18,
             Self::DiskContents | Self::TenantSizes | Self::NearLimits | Self::Migrations => V19,
-            Self::Duplicates => V20,
+            Self::Duplicates | Self::Traffic => V20,
             Self::Recovery(_) => V20,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)

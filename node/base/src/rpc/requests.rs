@@ -95,6 +95,10 @@ requests! {
         PeerRequest::Sizes;
         PeerResponse::Sizes(sizes) => sizes
     }
+    Traffic {} -> Vec<(GroupId, u64)>, Reads within 2_000 ms {
+        PeerRequest::Traffic;
+        PeerResponse::Sizes(rates) => rates
+    }
     TenantSizes {} -> Vec<(GroupId, u64)>, Reads within 2_000 ms {
         PeerRequest::TenantSizes;
         PeerResponse::Sizes(sizes) => sizes

@@ -134,10 +134,9 @@ fn fleet(metadata: &MetadataResponse) -> Fleet {
         topic.partitions.iter().map(move |partition| Piece {
             topic: topic.name.as_ref().map(ToString::to_string).unwrap_or_default(),
             index: PartitionIndex(partition.partition_index),
-            bytes: 0,
             replicas: partition.replica_nodes.iter().map(node).collect(),
             well: partition.isr_nodes.iter().map(node).collect(),
-            is_changing: false,
+            ..Piece::default()
         })
     });
     Fleet { nodes: nodes.collect(), pieces: pieces.collect(), disks: Disks::default() }

@@ -126,7 +126,7 @@ mod tests {
             bytes: 0,
             replicas: [1, 2, 3].map(NodeId).into(),
             well: [1, 3].map(NodeId).into(),
-            is_changing: false,
+            ..Piece::default()
         };
         measure(vec![Measurement::new(GroupId(1), &mut piece)], &CutLinks::new(), ask).await;
         has_majority(&piece)

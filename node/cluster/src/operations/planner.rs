@@ -12,8 +12,9 @@ use model::controller::{Duty, Image};
 use model::planted::{self, Bug};
 use model::{GroupId, NodeId, PartitionIndex};
 use node_base::Base;
-use node_base::rpc::requests::Sizes;
+use node_base::rpc::requests::{Sizes, Traffic};
 
+use super::traffic::TrafficMeter;
 use crate::leadership::backlog::{self, CutLinks, Measurement};
 use crate::metadata::placement::is_exclusive;
 use crate::{Leaders, LocalReplicas, Nodes};
@@ -21,6 +22,17 @@ use crate::{Leaders, LocalReplicas, Nodes};
 /// Kafka's name for the controller's log. Operators see this name if stopping a node would cost the controller its
 /// majority.
 const CONTROLLER: &str = "__cluster_metadata";
+
+/// What a manual rebalance evens out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rebalancing {
+    /// The replicas and their bytes, and then the number of preferred leaders.
+    Replicas,
+    /// Only the number of preferred leaders, which copies no data.
+    Leaders,
+    /// The bytes per second that each node receives as a leader, which copies no data.
+    Traffic,
+}
 
 fn group_of(image: &Image, piece: &Piece) -> Option<GroupId> {
     match image.any_topic(&piece.topic) {
@@ -30,7 +42,7 @@ fn group_of(image: &Image, piece: &Piece) -> Option<GroupId> {
 }
 
 /// Returns the replica copies that will still consume disk space, so that a new plan does not count that space as free:
-/// running reassignments and rebuilds, and reassignments that are planned but have not started.
+/// running reassignments and rebuilds, and reassignments that an operator has planned but that have not started.
 fn unfinished_copies(image: &Image) -> Vec<Move> {
     let mut moves = Vec::new();
     for topic in image.topics.values() {
@@ -44,7 +56,8 @@ fn unfinished_copies(image: &Image) -> Vec<Move> {
         }
     }
 
-    for (_, one) in image.open_operations().flat_map(|operation| operation.left()) {
+    let manual = image.open_operations().filter(|operation| !operation.kind.is_automatic());
+    for (_, one) in manual.flat_map(|operation| operation.left()) {
         if image.move_state(one) == MoveState::Waiting {
             moves.push(one.clone());
         }
@@ -60,15 +73,21 @@ pub struct Planner {
     nodes: Nodes,
     replicas: LocalReplicas,
     leaders: Leaders,
+    traffic: TrafficMeter,
 }
 
 impl Planner {
     pub(crate) fn new(base: Arc<Base>, nodes: Nodes, replicas: LocalReplicas, leaders: Leaders) -> Self {
-        Self { base, nodes, replicas, leaders }
+        Self { traffic: TrafficMeter::new(base.clone()), base, nodes, replicas, leaders }
+    }
+
+    pub fn traffic(&self) -> &TrafficMeter {
+        &self.traffic
     }
 
     /// Collects each node's rack and disk space, and each partition's size and in-sync replicas, to plan replica moves
-    /// from. A running node with a hung disk or a broken network counts as down.
+    /// from. A running node with a hung disk or a broken network counts as down. A partition that an automatic
+    /// operation is copying counts as already moved, so that a manual plan may move it again.
     pub async fn fleet(&self) -> Fleet {
         let image = self.base.image();
         let sizes = self.sizes().await;
@@ -81,24 +100,33 @@ impl Planner {
             Carrier { rack, takes, leaves: duty == Some(Duty::Leaving), leads: duty.is_none() }
         };
         let nodes = image.nodes.values().map(|node| (node.id, carrier(node))).collect();
-        let alive = &alive;
-        let sizes = &sizes;
-        let pieces = image.topics.values().flat_map(|topic| {
-            (0..).map(PartitionIndex).zip(&topic.partitions).map(move |(index, partition)| {
+
+        let automatic = image.open_operations().filter(|operation| operation.kind.is_automatic());
+        let automatic = automatic.flat_map(|operation| operation.left()).map(|(_, one)| one);
+        let automatic = automatic.filter(|one| image.move_state(one) == MoveState::Copying);
+        let automatic: BTreeSet<_> = automatic.map(|one| (&one.topic, one.index)).collect();
+        let now_ms = self.base.clock.wall_ms();
+        let mut pieces = Vec::new();
+        for topic in image.topics.values() {
+            for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
                 let replicas: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
                 let behind = self.replicas.behind(partition.group);
                 let well = |node: &NodeId| alive.contains(node) && !behind.contains(node);
-                Piece {
+                pieces.push(Piece {
                     topic: topic.name.clone(),
                     index,
                     bytes: sizes.get(&partition.group).copied().unwrap_or(0),
                     well: replicas.iter().copied().filter(well).collect(),
                     replicas,
-                    is_changing: partition.is_changing,
-                }
-            })
-        });
-        let mut fleet = Fleet { nodes, pieces: pieces.collect(), disks: Disks::new(self.base.disk_spaces()) };
+                    is_changing: partition.is_changing && !automatic.contains(&(&topic.name, index)),
+                    traffic: 0,
+                    is_pinned: image.automation().pins.contains(&partition.group),
+                    was_moved_for_traffic: image.automation().was_moved_for_traffic(partition.group, now_ms),
+                });
+            }
+        }
+
+        let mut fleet = Fleet { nodes, pieces, disks: Disks::new(self.base.disk_spaces()) };
         fleet.count_copies(&unfinished_copies(&image));
         fleet
     }
@@ -114,11 +142,20 @@ impl Planner {
         sizes
     }
 
-    /// Computes the reassignments that spread replicas and leaders evenly over the nodes, without starting them. With
-    /// `leaders_only`, no replica moves to another node.
-    pub async fn plan_rebalance(&self, leaders_only: bool) -> Plan {
-        let fleet = self.lasting_fleet().await;
-        let mut plan = if leaders_only { balance::plan_leaders(&fleet) } else { balance::plan(&fleet) };
+    /// Computes the reassignments that spread replicas, leaders or traffic evenly over the nodes, without starting them.
+    pub async fn plan_rebalance(&self, what: Rebalancing) -> Plan {
+        let (mut fleet, traffic) = tokio::join!(self.lasting_fleet(), self.base.call_all(Traffic {}));
+        let traffic: BTreeMap<GroupId, u64> = traffic.into_iter().flatten().collect();
+        let image = self.base.image();
+        for piece in &mut fleet.pieces {
+            piece.traffic = group_of(&image, piece).and_then(|group| traffic.get(&group)).copied().unwrap_or(0);
+        }
+
+        let mut plan = match what {
+            Rebalancing::Replicas => balance::plan(&fleet),
+            Rebalancing::Leaders => balance::plan_leaders(&fleet),
+            Rebalancing::Traffic => return balance::plan_traffic(&fleet),
+        };
         // So far the plan assumes that each partition is led by its preferred leader. After a restart or a drain that
         // is not true, so add the transfers back to the preferred leaders.
         let handovers = self.handovers(&plan.moves);
@@ -214,6 +251,18 @@ impl Planner {
         risks
     }
 
+    /// Collects the nodes and partitions for an automatic repair or rebalance, in which a node that is not ready to
+    /// serve clients receives no replicas.
+    pub(crate) async fn ready_fleet(&self) -> Fleet {
+        let (mut fleet, nodes) = tokio::join!(self.lasting_fleet(), self.nodes.list_with_state());
+        for node in nodes {
+            if let Some(carrier) = fleet.nodes.get_mut(&node.id) {
+                carrier.takes &= node.state.is_some_and(|state| state.not_ready.is_none());
+            }
+        }
+        fleet
+    }
+
     /// Collects the nodes and partitions to plan with, except exclusive AMQP queues. Those never move to another node,
     /// and are deleted when their client disconnects.
     async fn lasting_fleet(&self) -> Fleet {
@@ -236,6 +285,6 @@ impl Planner {
             if reported.is_empty() { known.voters.iter().map(|voter| voter.node()).collect() } else { reported };
         let topic = CONTROLLER.to_owned();
         let index = PartitionIndex(0);
-        Some(Piece { topic, index, bytes: 0, replicas, well, is_changing: false })
+        Some(Piece { topic, index, replicas, well, ..Piece::default() })
     }
 }

@@ -2,7 +2,7 @@
 
 use maud::html;
 use model::controller::OperationState;
-use node_cluster::NodeReport;
+use node_cluster::{NodeReport, Rebalancing};
 
 use super::Field::Choice;
 use super::{Action, Step, paragraph};
@@ -60,11 +60,11 @@ pub(super) const ACTIONS: &[Action] = &[
 
 async fn rebalance(request: &Request) -> Result<Step> {
     let cluster = request.operating()?;
-    let leaders_only = request.text("what") == LEADERS_ONLY;
+    let what = if request.text("what") == LEADERS_ONLY { Rebalancing::Leaders } else { Rebalancing::Replicas };
     if request.is_confirmed() {
-        return Ok(begun(cluster.rebalance(leaders_only).await?));
+        return Ok(begun(cluster.rebalance(what).await?));
     }
-    let plan = request.handles.cluster.planner().plan_rebalance(leaders_only).await;
+    let plan = request.handles.cluster.planner().plan_rebalance(what).await;
     let loads = html! {
         @for (node, after) in &plan.after {
             @let before = plan.before.get(node).copied().unwrap_or_default();

@@ -108,6 +108,8 @@ fn operation(operation: &Operation) -> Markup {
     let Operation { id, total, finished, .. } = *operation;
     let kind = match operation.kind {
         OperationKind::Rebalance => "Rebalance".to_owned(),
+        OperationKind::AutomaticRebalance => "Automatic rebalance".to_owned(),
+        OperationKind::Repair(node) => format!("Repair of node {node}"),
         OperationKind::Move => "Move".to_owned(),
         OperationKind::Drain(node) => format!("Drain node {node}"),
         OperationKind::Decommission(node) => format!("Decommission node {node}"),

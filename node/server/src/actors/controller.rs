@@ -6,6 +6,7 @@ mod voters;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::automation::Policy;
 use model::controller::{Image, STORAGE_VERSION};
 use model::{GroupId, ReplicaId};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -122,6 +123,11 @@ pub(super) fn publish_image(context: &Context, image: Arc<Image>) {
 
 fn fitness(group: &raft::Group, router: &Router, image: &Image, replica: ReplicaId) -> Fitness {
     let node = replica.node();
+    let policy = Policy::of(image);
+    if policy.is_enabled && router.is_silent_for(node, policy.settling_time()) {
+        return Fitness::Lost;
+    }
+
     let verdict = router.verdicts().of(node);
     if !router.is_alive(node) || verdict.has_failed() || !group.is_caught_up(replica).unwrap_or(false) {
         return Fitness::Unfit;

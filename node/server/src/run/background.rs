@@ -49,7 +49,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("members", follow_members(handles.clone(), bootstrap.clone(), engine.clone())));
     running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_members()));
     running.spawn(tasks.endless("topic creation", cluster.topics().clone().create_pending(stop.clone())));
-    running.spawn(tasks.endless("replica changes", cluster.reassignments().clone().run()));
+    running.spawn(tasks.endless("replica changes", cluster.reassignments().run()));
     running.spawn(tasks.endless("replica repair", Repairer::new(cluster.clone(), context.groups.clone()).run()));
     running.spawn(tasks.endless("replica comparison", cluster.digests().clone().run()));
     running.spawn(tasks.endless("leader balance", cluster.leaders().clone().run()));
@@ -65,6 +65,8 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("disk use", measure_disk_use(handles.clone())));
     running.spawn(tasks.endless("disk quotas", measure_disk_quotas(handles.clone())));
     running.spawn(tasks.endless("tenants' queue history", queues.history().clone().reclaim_tenant_history()));
+    running.spawn(tasks.endless("automation", cluster.automation().clone().run()));
+    running.spawn(tasks.endless("copy throttle", cluster.automation().clone().throttle_copies(context.groups.clone())));
     if !handles.access.tokens().issuers().is_empty() {
         running.spawn(tasks.endless("tokens", keep_tokens(handles.access.clone(), engine.clone())));
     }

@@ -25,12 +25,16 @@ pub(super) fn make_directory(path: &Path) -> io::Result<()> {
 /// The size and the free space of a file system, in bytes.
 pub(super) struct Capacity {
     pub(super) total: u64,
+    pub(super) used: u64,
+    /// Excludes the blocks that are reserved for root, as `df` does.
     pub(super) free: u64,
 }
 
 pub(super) fn capacity(path: &Path) -> Result<Capacity, Error> {
     let device = rustix::fs::statvfs(path).map_err(|error| failed(path, &error.into()))?;
-    Ok(Capacity { total: device.f_blocks * device.f_frsize, free: device.f_bavail * device.f_frsize })
+    let total = device.f_blocks * device.f_frsize;
+    let used = total.saturating_sub(device.f_bfree * device.f_frsize);
+    Ok(Capacity { total, used, free: device.f_bavail * device.f_frsize })
 }
 
 /// Identifies the file system of `path` among those of all machines, by the kernel's random boot id and the device

@@ -66,7 +66,7 @@ impl World {
         for index in (0..PARTITIONS).map(PartitionIndex) {
             let replicas = nodes([1, 2, 3]);
             let well = replicas.iter().copied().collect();
-            fleet.pieces.push(Piece { topic: "t".to_owned(), index, bytes: 1, replicas, well, is_changing: false });
+            fleet.pieces.push(Piece { topic: "t".to_owned(), index, bytes: 1, replicas, well, ..Piece::default() });
         }
         fleet
     }

@@ -3,8 +3,12 @@
 //! The choice depends only on the leader's current view, so a new leader needs no record of an unfinished change.
 //! A change that only serves the spread demotes one voter, never the leader, and requires that all resulting voters are
 //! healthy. Each such change lowers the number of voter pairs that share a rack, so the voters cannot oscillate.
+//!
+//! While `automation.enable` is true, five healthy nodes all become voters, and a healthy node replaces a voter that
+//! stays down. The number of voters never falls because nodes are down.
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::automation::Policy;
 use model::balance::RackLayout;
 use model::controller::{Duty, Image};
 use model::{NodeId, ReplicaId};
@@ -12,6 +16,8 @@ use raft::Goal;
 
 /// The controller promotes learners automatically until it has this many voters.
 const VOTERS: usize = 3;
+/// The number of voters in a cluster with enough healthy nodes, which then tolerates the loss of any two.
+const VOTERS_MAX: usize = 5;
 
 /// How suitable a replica is as a voter, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +28,8 @@ pub(super) enum Fitness {
     Impaired,
     /// The replica is behind, or its node is down or has failed.
     Unfit,
+    /// No node has heard the replica's node for so long that another should take its seat.
+    Lost,
 }
 
 /// The wanted membership: every registered node, with the replica of its current data directory.
@@ -35,7 +43,7 @@ pub(super) fn goal(image: &Image, metrics: &raft::Metrics, fitness: impl Fn(Repl
         current.iter().map(|voter| present.get(&voter.node()).copied().unwrap_or(*voter)).collect();
     let mut candidates: BTreeSet<ReplicaId> = metrics.status.learners.difference(&voters).copied().collect();
     candidates.retain(|learner| {
-        present.get(&learner.node()) == Some(learner) && !leaves(learner) && fitness(*learner) != Fitness::Unfit
+        present.get(&learner.node()) == Some(learner) && !leaves(learner) && fitness(*learner) < Fitness::Unfit
     });
 
     let seats = voters.len().max(VOTERS);
@@ -47,10 +55,11 @@ pub(super) fn goal(image: &Image, metrics: &raft::Metrics, fitness: impl Fn(Repl
     let layout = RackLayout::new(image.nodes.values().map(|node| (node.id, node.rack.as_deref())));
     let selection = Selection { layout, candidates, leader: metrics.status.leader, fitness: &fitness };
     selection.fill(&mut voters, seats);
-    if voters == current
-        && let Some(better) = selection.spread(&voters)
-    {
-        voters = better;
+    if voters == current {
+        let staying: Vec<NodeId> = present.values().filter(|replica| !leaves(replica)).map(|one| one.node()).collect();
+        let grown = || selection.grow(&current, &staying).filter(|_| Policy::of(image).is_enabled);
+        voters =
+            selection.replace_lost(&current).or_else(|| selection.spread(&current)).or_else(grown).unwrap_or(voters);
     }
 
     let learners = present.into_values().filter(|replica| !voters.contains(replica)).collect();
@@ -78,6 +87,24 @@ impl Selection<'_> {
                 voters.clone_from(&grown);
             }
         }
+    }
+
+    /// The voters after a healthy node has replaced one that stays down, in the rack with the fewest voters.
+    fn replace_lost(&self, voters: &BTreeSet<ReplicaId>) -> Option<BTreeSet<ReplicaId>> {
+        let lost = voters.iter().find(|voter| (self.fitness)(**voter) == Fitness::Lost)?;
+        let mut others = voters.clone();
+        others.remove(lost);
+        let healthy = self.candidates.iter().filter(|learner| (self.fitness)(**learner) == Fitness::Healthy);
+        healthy.map(|learner| with(&others, *learner)).min_by_key(|option| self.crowding(option))
+    }
+
+    /// Five healthy voters. `None` if they would not survive the loss of a rack although three of `nodes` could.
+    fn grow(&self, voters: &BTreeSet<ReplicaId>, nodes: &[NodeId]) -> Option<BTreeSet<ReplicaId>> {
+        let mut grown = voters.clone();
+        self.fill(&mut grown, VOTERS_MAX);
+        let are_healthy = grown.iter().all(|voter| (self.fitness)(*voter) == Fitness::Healthy);
+        let keeps_tolerance = self.survives_rack_loss(&grown) || !self.layout.can_spread(VOTERS, nodes);
+        (grown.len() == VOTERS_MAX && are_healthy && keeps_tolerance).then_some(grown)
     }
 
     /// The best voters that demoting one voter can achieve, if they are spread better than `voters`.

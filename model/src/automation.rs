@@ -1,0 +1,220 @@
+//! Decides when the cluster repairs or balances itself (ADR 075).
+//!
+//! A *repair* rebuilds the replicas of a node that stays down on other nodes. An automatic *rebalance* gives a new or
+//! returned node its share. Both copy data without an operator, so a wrong decision can overload a cluster that is
+//! already in trouble. Each therefore has *guards*: conditions under which it waits.
+//!
+//! [`Situation::decide`] is a pure function of the metadata and of what one node observes of the others. It returns
+//! either the operation to start, or the guard that prevents it. The controller's leader acts on the result, and any
+//! node shows it to operators. While an automatic operation runs, [`Situation::restraint`] applies the same guards to
+//! each further move.
+//!
+//! Invariants: a repair has priority over a rebalance. Neither removes a node, or lowers the number of a partition's
+//! replicas or racks.
+
+mod rebalance;
+mod repair;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::balance::{Fleet, Move, Stay};
+use crate::config::{AUTOMATION, REBALANCE_AFTER, REPAIR_AFTER};
+use crate::controller::{Image, Operation, OperationKind, OperationState};
+use crate::ids::NodeId;
+use crate::level::Level;
+use crate::limits::CANCEL_HOLD_MS;
+use crate::planted::{self, Bug};
+
+/// The cluster configs of the automation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// False if `automation.enable` is off, and always while `storage.version` is below 7.
+    pub is_enabled: bool,
+    pub repair_after: Duration,
+    pub rebalance_after: Duration,
+}
+
+impl Policy {
+    pub fn of(image: &Image) -> Self {
+        let value = |key| image.configs().broker_value(key, None);
+        let duration = |key| Duration::from_millis(value(key).trim().parse().unwrap_or(u64::MAX));
+        Self {
+            is_enabled: image.settings.has(Level::V7) && value(AUTOMATION).trim().eq_ignore_ascii_case("true"),
+            repair_after: duration(REPAIR_AFTER),
+            rebalance_after: duration(REBALANCE_AFTER),
+        }
+    }
+
+    /// How long a node must be down before another node takes over its vote in the controller. It is also how long a
+    /// node that has returned still counts as down when another node's repair is decided.
+    pub fn settling_time(self) -> Duration {
+        self.repair_after.min(Duration::from_secs(60))
+    }
+}
+
+/// What one node knows about another from heartbeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// No node has heard the node for this long.
+    Silent(Duration),
+    /// Some node hears the node, or its replacement asks to join.
+    Heard {
+        /// How long the node has run without a restart, a gap in its heartbeats or a failure. `None` if it does not work.
+        working_for: Option<Duration>,
+        /// How long the node has also been neither slow, stopping nor cut off from another node.
+        healthy_for: Option<Duration>,
+    },
+}
+
+/// The facts that are not in the metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Observation {
+    /// The wall clock, in ms since 1970.
+    pub now_ms: i64,
+    /// Every registered node.
+    pub nodes: BTreeMap<NodeId, Presence>,
+    /// How long the controller has had a leader, apart from short elections.
+    pub controller_led_for: Duration,
+    /// Whether some nodes support other formats than the rest, as during a rolling upgrade.
+    pub is_upgrading: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Task {
+    Repair(NodeId),
+    /// A rebalance for these new or returned nodes.
+    Rebalance(BTreeSet<NodeId>),
+}
+
+/// Why a repair or a rebalance waits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Guard {
+    /// `storage.version` is below 7.
+    NotFinalized,
+    Disabled,
+    /// An operator has cancelled the last such operation. The hold ends after this time.
+    Cancelled(Duration),
+    /// An operator has paused the operation with this id.
+    Paused(u64),
+    /// `repair.after.ms` or `rebalance.after.ms` ends after this time.
+    Delay(Duration),
+    /// The controller recently had no leader, so the delay of the repair has begun again, and ends after this time.
+    ControllerInterrupted(Duration),
+    /// These other nodes are down too, or have only just returned.
+    MassFailure(Vec<NodeId>),
+    /// An operator has drained or decommissioned this node.
+    Maintenance(NodeId),
+    Upgrade,
+    /// Every live node already has a replica of each partition that needs one.
+    NoSpareNode,
+    /// This node is down, slow, unready or cut off from another node.
+    Unhealthy(NodeId),
+    /// Some replicas are out of sync, or are being reassigned.
+    ReplicasUnsettled,
+    /// The manual operation with this id is in progress.
+    ManualOperation(u64),
+    /// The planner can move none of the `count` replicas that should move.
+    NoPlan {
+        count: usize,
+        example: Stay,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// There is nothing to repair, and no node waits for its share.
+    Idle,
+    Wait(Task, Guard),
+    /// The task passes its guards. Decide again with the sizes and disks, which are expensive to collect.
+    NeedsFleet(Task),
+    /// Start the task. A rebalance without moves only needs to be recorded as done.
+    Start(Task, Vec<Move>),
+    /// Cancel the automatic rebalance with this id, because the node needs a repair.
+    Preempt(u64, NodeId),
+    /// The automatic operation with this id is in progress.
+    Running(u64),
+}
+
+/// Why an automatic operation that is in progress starts no further moves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Restraint {
+    Wait(Guard),
+    /// The remaining moves are not needed any more.
+    Obsolete,
+}
+
+/// Everything that the automation decides from.
+pub struct Situation<'a> {
+    image: &'a Image,
+    seen: &'a Observation,
+    policy: Policy,
+}
+
+impl<'a> Situation<'a> {
+    pub fn new(image: &'a Image, seen: &'a Observation) -> Self {
+        Self { image, seen, policy: Policy::of(image) }
+    }
+
+    /// Decides what the automation does next. Pass a `fleet` only after [`Decision::NeedsFleet`].
+    pub fn decide(&self, fleet: Option<&Fleet>) -> Decision {
+        let running = self.image.open_operations().find(|operation| operation.kind.is_automatic());
+        match (running, self.decide_repair(fleet)) {
+            (None, Some(repair)) => repair,
+            (None, None) => self.decide_rebalance(fleet),
+            (Some(running), _) if running.kind != OperationKind::AutomaticRebalance => Decision::Running(running.id),
+            (Some(rebalance), Some(Decision::Start(Task::Repair(node), _))) => Decision::Preempt(rebalance.id, node),
+            (Some(_), Some(repair)) => repair,
+            (Some(rebalance), None) => Decision::Running(rebalance.id),
+        }
+    }
+
+    /// Checks whether an automatic operation may start further moves. `None` if it may.
+    pub fn restraint(&self, operation: &Operation) -> Option<Restraint> {
+        if operation.state == OperationState::Paused {
+            return Some(Restraint::Wait(Guard::Paused(operation.id)));
+        }
+        match operation.kind {
+            OperationKind::Repair(node) => self.repair_restraint(node),
+            _ => self.rebalance_restraint(),
+        }
+    }
+
+    /// How long no node has heard `node`, or `None` if it is heard.
+    pub fn silence(&self, node: NodeId) -> Option<Duration> {
+        match self.seen.nodes.get(&node)? {
+            Presence::Silent(time) => Some(*time),
+            Presence::Heard { .. } => None,
+        }
+    }
+
+    fn check_enabled(&self) -> Result<(), Guard> {
+        if !self.image.settings.has(Level::V7) {
+            return Err(Guard::NotFinalized);
+        }
+        if !self.policy.is_enabled && !planted::is(Bug::AutomationIgnoresSwitch) {
+            return Err(Guard::Disabled);
+        }
+        Ok(())
+    }
+
+    fn check_upgrade(&self) -> Result<(), Guard> {
+        if self.seen.is_upgrading && !planted::is(Bug::AutomationDuringUpgrade) { Err(Guard::Upgrade) } else { Ok(()) }
+    }
+
+    /// A cancellation far in the future was recorded by a wrong clock, and does not count.
+    fn check_hold(&self, cancelled_ms: Option<i64>) -> Result<(), Guard> {
+        let age_ms = cancelled_ms.map(|cancelled_ms| self.seen.now_ms - cancelled_ms);
+        match age_ms.filter(|age_ms| age_ms.abs() < CANCEL_HOLD_MS && !planted::is(Bug::CancelNotHeld)) {
+            Some(age_ms) => Err(Guard::Cancelled(Duration::from_millis((CANCEL_HOLD_MS - age_ms).unsigned_abs()))),
+            None => Ok(()),
+        }
+    }
+
+    fn manual_operations(&self) -> impl Iterator<Item = &'a Operation> {
+        self.image.open_operations().map(|operation| &**operation).filter(|operation| !operation.kind.is_automatic())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,109 @@
+//! The guards of an automatic rebalance. Balancing is never urgent, and its copies can starve the heartbeats of a node
+//! that is already slow. It therefore runs only in a healthy cluster in which no operator is at work.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{Decision, Guard, Presence, Restraint, Situation, Task};
+use crate::balance::{self, Fleet, Move, Why};
+use crate::controller::OperationKind;
+use crate::ids::NodeId;
+use crate::planted::{self, Bug};
+
+impl Situation<'_> {
+    pub(super) fn decide_rebalance(&self, fleet: Option<&Fleet>) -> Decision {
+        let newcomers = self.healthy_newcomers();
+        let Some(youngest) = newcomers.values().copied().min() else { return Decision::Idle };
+        let nodes: BTreeSet<NodeId> = newcomers.into_keys().collect();
+
+        let planned = match (self.check_rebalance_start(youngest), fleet) {
+            (Ok(()), None) => return Decision::NeedsFleet(Task::Rebalance(nodes)),
+            (Ok(()), Some(fleet)) => self.plan_rebalance(fleet, &nodes),
+            (Err(guard), _) => Err(guard),
+        };
+        match planned {
+            Ok(moves) => Decision::Start(Task::Rebalance(nodes), moves),
+            Err(guard) => Decision::Wait(Task::Rebalance(nodes), guard),
+        }
+    }
+
+    pub(super) fn rebalance_restraint(&self) -> Option<Restraint> {
+        // These operations were planned without the moves that still wait, so doing both would overshoot.
+        let replaces_plan = |kind| matches!(kind, OperationKind::Rebalance | OperationKind::Decommission(_));
+        if self.manual_operations().any(|operation| replaces_plan(operation.kind)) {
+            return Some(Restraint::Obsolete);
+        }
+        self.check_enabled().and_then(|()| self.check_calm()).err().map(Restraint::Wait)
+    }
+
+    /// How long each node that lacks its share has been healthy. A node that is not healthy waits for a later rebalance.
+    fn healthy_newcomers(&self) -> BTreeMap<NodeId, Duration> {
+        let mut newcomers = BTreeMap::new();
+        for (node, presence) in &self.seen.nodes {
+            let is_newcomer = self.image.automation().newcomers.contains(node) || planted::is(Bug::RebalanceRepeats);
+            if let Presence::Heard { healthy_for: Some(time), .. } = presence
+                && is_newcomer
+                && self.image.duty(*node).is_none()
+            {
+                newcomers.insert(*node, *time);
+            }
+        }
+        newcomers
+    }
+
+    /// Nodes that join together share one plan, so the delay counts from the `youngest` of them.
+    fn check_rebalance_start(&self, youngest: Duration) -> Result<(), Guard> {
+        self.check_enabled()?;
+        self.check_hold(self.image.automation().rebalance_cancelled_ms)?;
+        if youngest < self.policy.rebalance_after && !planted::is(Bug::RebalanceWithoutDelay) {
+            return Err(Guard::Delay(self.policy.rebalance_after - youngest));
+        }
+        self.check_calm()?;
+        self.manual_operations().next().map_or(Ok(()), |operation| Err(Guard::ManualOperation(operation.id)))
+    }
+
+    /// Nodes without replicas do not count, so that a lost node does not prevent rebalances once it is repaired.
+    fn check_calm(&self) -> Result<(), Guard> {
+        self.check_upgrade()?;
+        for node in self.seen.nodes.keys() {
+            if self.image.duty(*node).is_some() && self.image.is_used(*node) {
+                return Err(Guard::Maintenance(*node));
+            }
+            if !self.is_healthy(*node) && self.image.is_used(*node) && !planted::is(Bug::RebalanceBesideUnhealthyNode) {
+                return Err(Guard::Unhealthy(*node));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_healthy(&self, node: NodeId) -> bool {
+        matches!(self.seen.nodes.get(&node), Some(Presence::Heard { healthy_for: Some(_), .. }))
+    }
+
+    fn plan_rebalance(&self, fleet: &Fleet, newcomers: &BTreeSet<NodeId>) -> Result<Vec<Move>, Guard> {
+        if let Some(node) = newcomers.iter().find(|node| fleet.nodes.get(node).is_none_or(|carrier| !carrier.takes)) {
+            return Err(Guard::Unhealthy(*node));
+        }
+        let is_settled =
+            fleet.pieces.iter().all(|piece| !piece.is_changing && piece.well.len() == piece.replicas.len());
+        if !is_settled && !planted::is(Bug::RebalanceBesideUnhealthyNode) {
+            return Err(Guard::ReplicasUnsettled);
+        }
+
+        // An empty node that is slow or out of service gets nothing from this plan.
+        let mut fleet = fleet.clone();
+        for (node, carrier) in &mut fleet.nodes {
+            carrier.takes &= carrier.leads && self.is_healthy(*node);
+        }
+
+        // If only the disks prevent copies, the newcomers keep waiting until space is freed.
+        let plan = balance::plan_automatic(&fleet);
+        let lacks_space: Vec<_> = plan.stays.iter().filter(|stay| matches!(stay.why, Why::NoSpace(_))).collect();
+        match lacks_space.first() {
+            Some(stay) if plan.moves.iter().all(|one| one.targets().next().is_none()) => {
+                Err(Guard::NoPlan { count: lacks_space.len(), example: (*stay).clone() })
+            }
+            _ => Ok(plan.moves),
+        }
+    }
+}

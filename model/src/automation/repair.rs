@@ -1,0 +1,131 @@
+//! The guards of a repair. A node that is down usually returns soon, and several that are down usually mean a fault of
+//! the network. A repair therefore needs one node, or one whole rack, that has been silent for `repair.after.ms` while
+//! the rest of the cluster worked.
+
+use std::collections::BTreeSet;
+
+use super::{Decision, Guard, Presence, Restraint, Situation, Task};
+use crate::balance::{self, Fleet};
+use crate::ids::NodeId;
+use crate::planted::{self, Bug};
+
+impl Situation<'_> {
+    /// `None` if no node that holds replicas is silent. The nodes of a lost rack are repaired one after the other.
+    pub(super) fn decide_repair(&self, fleet: Option<&Fleet>) -> Option<Decision> {
+        let mut first_wait = None;
+        let nodes = self.seen.nodes.keys().copied();
+        for node in nodes.filter(|node| self.silence(*node).is_some() && self.image.is_used(*node)) {
+            let guards =
+                self.check_repair(node).and_then(|()| self.check_hold(self.image.automation().repair_cancelled_ms));
+            match (guards, fleet) {
+                (Ok(()), _) if planted::is(Bug::RepairNeverStarts) => {}
+                (Ok(()), None) => return Some(Decision::NeedsFleet(Task::Repair(node))),
+                (Ok(()), Some(fleet)) => match self.plan_repair(fleet, node) {
+                    start @ Decision::Start(..) => return Some(start),
+                    wait => drop(first_wait.get_or_insert(wait)),
+                },
+                (Err(guard), _) => drop(first_wait.get_or_insert(Decision::Wait(Task::Repair(node), guard))),
+            }
+        }
+        first_wait
+    }
+
+    pub(super) fn repair_restraint(&self, node: NodeId) -> Option<Restraint> {
+        if self.silence(node).is_none() {
+            return (!planted::is(Bug::RepairOutlivesOutage)).then_some(Restraint::Obsolete);
+        }
+        match self.check_repair(node) {
+            // A decommission has taken over the node's replicas, or the operator expects the node to return.
+            Err(Guard::Maintenance(_)) => Some(Restraint::Obsolete),
+            Ok(()) => None,
+            Err(guard) => Some(Restraint::Wait(guard)),
+        }
+    }
+
+    /// Checks the guards that need an operator before those that only need time, so that health names a lasting obstacle
+    /// as soon as the node is down.
+    fn check_repair(&self, node: NodeId) -> Result<(), Guard> {
+        if self.image.duty(node).is_some() && !planted::is(Bug::RepairOfDrainedNode) {
+            return Err(Guard::Maintenance(node));
+        }
+        self.check_enabled()?;
+        self.check_single_failure(node)?;
+        self.check_upgrade()?;
+        if !self.has_spare_node(node) {
+            return Err(Guard::NoSpareNode);
+        }
+        self.check_repair_delay(node)
+    }
+
+    fn check_repair_delay(&self, node: NodeId) -> Result<(), Guard> {
+        let delay = self.policy.repair_after;
+        let silence = self.silence(node).unwrap_or_default();
+        let led_for = self.seen.controller_led_for;
+        if planted::is(Bug::RepairWithoutDelay) {
+            Ok(())
+        } else if led_for < delay.min(silence) && !planted::is(Bug::RepairCountsLeaderlessTime) {
+            Err(Guard::ControllerInterrupted(delay - led_for))
+        } else if silence < delay {
+            Err(Guard::Delay(delay - silence))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// A node that has just returned still counts as down. When a network split heals or the power returns, nodes come
+    /// back one by one, and the last must not look like a single failure.
+    fn check_single_failure(&self, node: NodeId) -> Result<(), Guard> {
+        let rack = self.rack_of(node);
+        let mut rack_mates = self.seen.nodes.keys().filter(|other| self.rack_of(**other) == rack);
+        let is_rack_lost = rack.is_some() && rack_mates.all(|other| self.silence(*other).is_some());
+
+        let mut down = Vec::new();
+        for (other, presence) in self.seen.nodes.iter().filter(|(other, _)| **other != node) {
+            let is_down = match presence {
+                Presence::Silent(_) => !(is_rack_lost && self.rack_of(*other) == rack),
+                Presence::Heard { working_for, .. } => *working_for < Some(self.policy.settling_time()),
+            };
+            if is_down && self.image.is_used(*other) {
+                down.push(*other);
+            }
+        }
+        if down.is_empty() || planted::is(Bug::RepairInMassFailure) { Ok(()) } else { Err(Guard::MassFailure(down)) }
+    }
+
+    /// Whether any replica on `lost` is already moving away, or has a live node in service to which it could move.
+    fn has_spare_node(&self, lost: NodeId) -> bool {
+        let is_candidate = |node: &NodeId| self.silence(*node).is_none() && self.image.duty(*node).is_none();
+        let candidates: Vec<NodeId> = self.seen.nodes.keys().copied().filter(is_candidate).collect();
+        self.image.groups_of_node(lost).any(|(_, _, partition)| {
+            let wanted: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
+            !wanted.contains(&lost) || candidates.iter().any(|node| !wanted.contains(node))
+        })
+    }
+
+    fn plan_repair(&self, fleet: &Fleet, node: NodeId) -> Decision {
+        let mut fleet = fleet.clone();
+        for (other, carrier) in &mut fleet.nodes {
+            carrier.takes &= carrier.leads && self.silence(*other).is_none();
+        }
+
+        // Only manual operations keep a partition from being repaired. Any other reassignment is superseded, because it
+        // may be waiting for the lost node forever, for example if that node died while it rebuilt its replica.
+        let manual = self.manual_operations().flat_map(|operation| operation.left());
+        let manual: BTreeSet<_> = manual.map(|(_, one)| (&one.topic, one.index)).collect();
+        for piece in &mut fleet.pieces {
+            piece.is_changing = manual.contains(&(&piece.topic, piece.index));
+        }
+
+        let plan = balance::plan_repair(&fleet, node);
+        let guard = match plan.stays.first() {
+            _ if !plan.moves.is_empty() => return Decision::Start(Task::Repair(node), plan.moves),
+            Some(stay) => Guard::NoPlan { count: plan.stays.len(), example: stay.clone() },
+            None => Guard::ReplicasUnsettled,
+        };
+        Decision::Wait(Task::Repair(node), guard)
+    }
+
+    fn rack_of(&self, node: NodeId) -> Option<&str> {
+        self.image.nodes.get(&node)?.rack.as_deref()
+    }
+}

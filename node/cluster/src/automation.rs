@@ -1,0 +1,210 @@
+//! Repairs and balances the cluster without an operator (ADR 075).
+//!
+//! Once a second, every node records which nodes it hears (`operations::observer`). The controller's leader passes
+//! these observations and the metadata to `model::automation`, which returns what to do, or why to wait. If a repair or
+//! a rebalance is due, the leader collects the replicas' sizes and the free disk space, and stores the resulting plan
+//! as an operation. From then on, `operations` carries it out like a manual one, also after a failover.
+//!
+//! Any node can explain what the automation does, by evaluating the same function (`report`). A command that fails is
+//! not retried, because the next check decides again.
+mod report;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::automation::{Decision, Observation, Policy, Situation, Task};
+use model::config::AUTOMATION;
+use model::controller::operations::MoveState;
+use model::controller::{self, Automate, Code, Image, Operate, OperationState};
+use model::level::Level;
+use model::named::Named;
+use model::{GroupId, PartitionIndex, limits};
+use node_base::config::log_targets::OPERATIONS as LOG_TARGET;
+use node_base::{Base, Error};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::access::Caller;
+use crate::metadata::news::await_news;
+use crate::operations::Observer;
+use crate::{ClusterAdmin, MetadataChangeError, OperationError, Operations, Planner, SettingsChange};
+
+pub use report::{AutomationReport, AutomationStatus};
+
+/// How often each node records which other nodes are down, and the controller's leader checks whether a repair or a
+/// rebalance is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest delay between two attempts to plan a repair or a rebalance. Each attempt sends requests to all nodes.
+const PLAN_INTERVAL: Duration = Duration::from_secs(10);
+/// The limit on automatic copies changes in steps of this many bytes per second, because each change resets the limiter.
+const THROTTLE_STEP: u64 = 8 << 20;
+
+/// Starts repairs when a node stays down, and rebalances when a node has joined. Clones share all state.
+#[derive(Clone)]
+pub struct Automation {
+    base: Arc<Base>,
+    observer: Observer,
+    planner: Planner,
+    operations: Operations,
+}
+
+impl Automation {
+    pub(crate) fn new(base: Arc<Base>, observer: Observer, planner: Planner, operations: Operations) -> Self {
+        Self { base, observer, planner, operations }
+    }
+
+    /// Watches the other nodes, and starts repairs and rebalances while this node is the controller's leader. Never
+    /// returns.
+    pub async fn run(self) {
+        let mut plan_at = Instant::now();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            self.planner.traffic().sample();
+            let image = self.base.image();
+            let seen = self.observer.observe(&image);
+            if self.base.controller() != Some(self.base.node_id()) || Instant::now() < plan_at {
+                continue;
+            }
+
+            if let Decision::NeedsFleet(_) = Situation::new(&image, &seen).decide(None) {
+                let policy = Policy::of(&image);
+                plan_at = Instant::now() + PLAN_INTERVAL.min(policy.repair_after).min(policy.rebalance_after);
+                let (_, _, decision) = self.decide().await;
+                if let Err(error) = self.act(decision).await {
+                    tracing::info!(target: LOG_TARGET, %error, "cannot start an automatic operation; retrying");
+                }
+            }
+        }
+    }
+
+    /// Says what the automatic repair and balancing does now, or why it waits, as this node sees it.
+    pub async fn report(&self) -> AutomationReport {
+        let (image, seen, decision) = self.decide().await;
+        AutomationReport::new(&image, &Situation::new(&image, &seen), decision)
+    }
+
+    /// The partitions that automatic rebalances leave alone because an operator has placed them.
+    pub fn pins(&self) -> Vec<(String, PartitionIndex)> {
+        let image = self.base.image();
+        let partitions = image.automation().pins.iter().filter_map(|group| image.partition_of_group(*group));
+        let mut pins: Vec<_> = partitions.map(|(topic, index)| (topic.name.clone(), index)).collect();
+        pins.sort();
+        pins
+    }
+
+    /// Returns the next step with the facts that it follows from. Sends requests only if a plan is needed.
+    async fn decide(&self) -> (Arc<Image>, Observation, Decision) {
+        let mut fleet = None;
+        loop {
+            // Collecting the sizes takes time, so the guards are checked again afterwards.
+            let image = self.base.image();
+            let seen = self.observer.observe(&image);
+            match Situation::new(&image, &seen).decide(fleet.as_ref()) {
+                Decision::NeedsFleet(_) => fleet = Some(self.planner.ready_fleet().await),
+                decision => return (image, seen, decision),
+            }
+        }
+    }
+
+    async fn act(&self, decision: Decision) -> Result<(), OperationError> {
+        match decision {
+            Decision::Start(task, mut moves) => {
+                moves.truncate(limits::OPERATION_MOVES_MAX);
+                tracing::info!(target: LOG_TARGET, ?task, moves = moves.len(), "starting an automatic operation");
+                let token = rand::random();
+                let command = match task {
+                    Task::Repair(node) => Automate::Repair { token, node, moves },
+                    Task::Rebalance(newcomers) => Automate::Rebalance { token, newcomers, moves },
+                };
+                self.operations.operate(Operate::Automate(Named(command))).await.map(drop)
+            }
+            Decision::Preempt(id, node) => {
+                let note = format!("the replicas of node {node} must be rebuilt first");
+                let withdrawal = Operate::Automate(Named(Automate::Withdraw { id, note }));
+                self.operations.abort(id, OperationState::Cancelled, withdrawal).await
+            }
+            Decision::Idle | Decision::Wait(..) | Decision::NeedsFleet(_) | Decision::Running(_) => Ok(()),
+        }
+    }
+
+    /// Limits the rate at which this node sends the copies of an automatic repair or rebalance. A copy can only finish
+    /// if it is faster than the writes to its partition, so the limit grows with those. Never returns.
+    pub async fn throttle_copies(self, groups: raft::RaftGroups) {
+        let mut images = self.base.image_watch();
+        loop {
+            let image = images.borrow_and_update().clone();
+            let mut planned = BTreeSet::new();
+            let mut write_rate = 0;
+            let automatic = image.open_operations().filter(|operation| operation.kind.is_automatic());
+            for (_, one) in automatic.flat_map(|operation| operation.left()) {
+                let partition = image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index));
+                let Some(local) = partition.and_then(|partition| self.base.router.local(partition.group)) else {
+                    continue;
+                };
+                planned.insert(local.group());
+                if local.role().is_leader && image.move_state(one) == MoveState::Copying {
+                    write_rate += self.planner.traffic().bytes_per_second(&local).unwrap_or(0);
+                }
+            }
+
+            let extra = 2 * write_rate / THROTTLE_STEP * THROTTLE_STEP;
+            groups.limit_automatic_copies(planned, limits::AUTOMATIC_COPY_BYTES_PER_SECOND + extra);
+            if let Ok(Err(_closed)) = timeout(CHECK_INTERVAL, images.changed()).await {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}
+
+impl ClusterAdmin {
+    /// Enables or pauses all automatic repairs, rebalances and changes of the controller's voters. Enabling also ends
+    /// the hour for which a cancelled repair or rebalance is not repeated.
+    ///
+    /// # Errors
+    /// `storage.version` is below 7, or the controller cannot be reached.
+    pub async fn switch_automation(&self, is_enabled: bool) -> Result<(), OperationError> {
+        let reject = |message| OperationError::Refused(controller::Error { code: Code::InvalidRequest, message });
+        self.metadata().require(Level::V7).await.map_err(|too_low| reject(too_low.to_string()))?;
+
+        let set = BTreeMap::from([(AUTOMATION.to_owned(), is_enabled.to_string())]);
+        match self.settings().change(&Caller::owner(), SettingsChange { set, ..SettingsChange::default() }).await {
+            Ok(_) => {}
+            Err(MetadataChangeError::Controller(error)) => return Err(error.into()),
+            Err(error) => return Err(reject(error.to_string())),
+        }
+        if is_enabled {
+            self.operations().operate(Operate::Automate(Named(Automate::LiftHolds))).await?;
+        }
+        Ok(())
+    }
+
+    /// Pins partitions, so that automatic rebalances leave them alone, or releases their pins. Without an `index`, this
+    /// applies to the whole topic, and without a `topic` to all topics. Returns how many partitions have changed.
+    ///
+    /// # Errors
+    /// The partition does not exist, `storage.version` is below 7, or the controller cannot be reached.
+    pub async fn set_pinned(
+        &self,
+        topic: Option<&str>,
+        index: Option<PartitionIndex>,
+        is_pinned: bool,
+    ) -> Result<usize, OperationError> {
+        await_news(self).await;
+        let image = self.image();
+        let mut groups: BTreeSet<GroupId> = BTreeSet::new();
+        for found in image.topics.values().filter(|found| topic.is_none_or(|name| found.name == name)) {
+            let partitions = (0..).map(PartitionIndex).zip(&found.partitions);
+            let chosen = partitions.filter(|(other, _)| index.is_none_or(|index| index == *other));
+            groups.extend(chosen.map(|(_, partition)| partition.group));
+        }
+        if groups.is_empty() && topic.is_some() {
+            return Err(Error::UnknownPartition.into());
+        }
+
+        groups.retain(|group| image.automation().pins.contains(group) != is_pinned);
+        let changed = groups.len();
+        let command = if is_pinned { Automate::Pin(groups) } else { Automate::Unpin(groups) };
+        self.operations().operate(Operate::Automate(Named(command))).await?;
+        Ok(changed)
+    }
+}

@@ -1,0 +1,115 @@
+//! The words for the guards that make an automatic repair or rebalance wait. The admin API, health findings and the
+//! notes of operations all use these.
+use std::time::Duration;
+
+use model::NodeId;
+use model::automation::Guard;
+use model::balance::Why;
+use node_base::config::units::rounded_duration;
+
+/// The name of a guard in the admin API and in metrics, such as `mass_failure`.
+pub(crate) fn name(guard: &Guard) -> &'static str {
+    match guard {
+        Guard::NotFinalized => "not_finalized",
+        Guard::Disabled => "disabled",
+        Guard::Cancelled(_) => "cancelled",
+        Guard::Paused(_) => "paused",
+        Guard::Delay(_) => "delay",
+        Guard::ControllerInterrupted(_) => "controller_interrupted",
+        Guard::MassFailure(_) => "mass_failure",
+        Guard::Maintenance(_) => "maintenance",
+        Guard::Upgrade => "upgrade",
+        Guard::NoSpareNode => "no_spare_node",
+        Guard::Unhealthy(_) => "unhealthy_node",
+        Guard::ReplicasUnsettled => "replicas_unsettled",
+        Guard::ManualOperation(_) => "manual_operation",
+        Guard::NoPlan { .. } => "no_plan",
+    }
+}
+
+/// Completes the sentence "The repair waits because …". Contains no time that changes, because an operation stores the
+/// text in the controller whenever it differs.
+pub(crate) fn reason(guard: &Guard) -> String {
+    match guard {
+        Guard::NotFinalized => "the upgrade is not finalized".to_owned(),
+        Guard::Disabled => "the automation is disabled".to_owned(),
+        Guard::Cancelled(_) => "an operator has cancelled the last one".to_owned(),
+        Guard::Paused(id) => format!("operation {id} is paused"),
+        Guard::Delay(_) => "its delay has not passed".to_owned(),
+        Guard::ControllerInterrupted(_) => "its delay began again when the controller regained a leader".to_owned(),
+        Guard::MassFailure(others) if others.len() == 1 => {
+            format!("{} is down too, or has only just returned", nodes(others.iter().copied()))
+        }
+        Guard::MassFailure(others) => {
+            format!("{} are down too, or have only just returned", nodes(others.iter().copied()))
+        }
+        Guard::Maintenance(node) => format!("node {node} is drained or decommissioned"),
+        Guard::Upgrade => "the nodes run different releases".to_owned(),
+        Guard::NoSpareNode => "every other node in service already has a replica of these partitions".to_owned(),
+        Guard::Unhealthy(node) => format!("node {node} is down, slow, not ready or cut off from another node"),
+        Guard::ReplicasUnsettled => "some replicas are out of sync or are being reassigned".to_owned(),
+        Guard::ManualOperation(id) => format!("operation {id} is in progress"),
+        Guard::NoPlan { count, example } => {
+            format!(
+                "{count} replica(s) cannot move, for example of {}-{}: {}",
+                example.topic, example.index, example.why
+            )
+        }
+    }
+}
+
+/// How long the guard lasts, if only time must pass.
+pub(crate) fn remaining(guard: &Guard) -> Option<Duration> {
+    match guard {
+        Guard::Cancelled(time) | Guard::Delay(time) | Guard::ControllerInterrupted(time) => Some(*time),
+        _ => None,
+    }
+}
+
+/// What the operator can do, in sentences. `registered` is the number of nodes in the cluster.
+pub(crate) fn advice(guard: &Guard, registered: usize) -> String {
+    let advice = match guard {
+        Guard::NotFinalized => "Run `flotilla cluster features finalize`, and then `flotilla automation enable`.",
+        Guard::Disabled => "Run `flotilla automation enable`.",
+        Guard::Cancelled(time) => {
+            return format!("It starts again in {}, or after `flotilla automation enable`.", about(*time));
+        }
+        Guard::Paused(id) => return format!("Run `flotilla operation resume {id}`."),
+        Guard::Delay(time) | Guard::ControllerInterrupted(time) => return format!("It starts in {}.", about(*time)),
+        Guard::MassFailure(_) => {
+            "Several failures at once usually mean a fault of the network. Start the nodes, or fix the network. If a \
+             node is lost for good, run `flotilla node decommission` for it."
+        }
+        Guard::Maintenance(node) => {
+            return format!("Finish the maintenance of node {node}, or run `flotilla node undrain {node}`.");
+        }
+        Guard::Upgrade => "Finish the upgrade. If a node is lost for good, run `flotilla node decommission` for it.",
+        Guard::NoSpareNode if registered == 3 => "With a fourth node, the cluster would rebuild these replicas there.",
+        Guard::NoSpareNode => "With one more node, the cluster would rebuild these replicas there.",
+        Guard::Unhealthy(_) => "Resolve the other findings of `flotilla cluster health`.",
+        Guard::ReplicasUnsettled => "It starts when they are in sync.",
+        Guard::ManualOperation(_) => "It starts when that operation has ended.",
+        Guard::NoPlan { example, .. } => match example.why {
+            Why::NoSpace(_) => {
+                "Add disk space or a node, or delete data. An automatic rebalance leaves 20% of each disk free."
+            }
+            Why::NoPlace(_) => "Add a node in the lost node's rack, or in a new rack.",
+            Why::NoNode(_) => "Add a node.",
+            Why::Changing => "Resume or cancel the operations that `flotilla operation ls` shows.",
+            Why::NoMajority | Why::Down(_) => {
+                "Start the missing nodes. If they are lost for good, run `flotilla cluster recover`."
+            }
+        },
+    };
+    advice.to_owned()
+}
+
+/// For example, `node 4` or `nodes 4, 5`.
+pub(crate) fn nodes(nodes: impl Iterator<Item = NodeId>) -> String {
+    let ids: Vec<String> = nodes.map(|node| node.to_string()).collect();
+    format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
+}
+
+fn about(time: Duration) -> String {
+    rounded_duration(time.max(Duration::from_secs(1)))
+}

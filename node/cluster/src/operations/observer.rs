@@ -1,0 +1,115 @@
+//! Collects what the automatic repair and balancing needs to know besides the metadata: which nodes are silent, and for
+//! how long the others and the controller have worked.
+//!
+//! Every node keeps this history in memory, so that a new leader of the controller need not wait for
+//! `repair.after.ms` again. After a restart, all times count from zero, which only delays the automation.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::NodeId;
+use model::automation::{Observation, Presence};
+use model::controller::Image;
+use model::planted::{self, Bug};
+use node_base::Base;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::Metadata;
+
+/// The longest time without a leader of the controller that counts as an ordinary election. A pause of this process
+/// counts as such a time too, because nothing is observed meanwhile.
+const ELECTION_TIME: Duration = Duration::from_secs(5);
+/// How long a lost node counts as heard after its replacement has asked to join. The replacement asks once a second.
+const JOIN_REQUEST_TIME: Duration = Duration::from_secs(5);
+
+/// Since when one process of a node has been free of faults.
+#[derive(Clone, Copy, Default)]
+struct Streak {
+    /// The random id of the node's process, which reveals a restart.
+    boot: Option<u64>,
+    working_since: Option<Instant>,
+    healthy_since: Option<Instant>,
+}
+
+/// A time in which the controller has had a leader, apart from ordinary elections.
+#[derive(Clone, Copy)]
+struct LedPeriod {
+    began: Instant,
+    last_seen: Instant,
+}
+
+#[derive(Default)]
+struct History {
+    nodes: BTreeMap<NodeId, Streak>,
+    controller: Option<LedPeriod>,
+}
+
+/// Watches the other nodes' heartbeats, to tell for how long each node has been down or healthy. Clones share all state.
+#[derive(Clone)]
+pub(crate) struct Observer {
+    base: Arc<Base>,
+    metadata: Metadata,
+    history: Arc<Mutex<History>>,
+}
+
+impl Observer {
+    pub(crate) fn new(base: Arc<Base>, metadata: Metadata) -> Self {
+        Self { base, metadata, history: Arc::default() }
+    }
+
+    /// Describes the present state of the nodes in `image`, and adds it to the history. Call it at least once a second.
+    pub(crate) fn observe(&self, image: &Image) -> Observation {
+        let now = Instant::now();
+        let mut history = self.history.lock();
+        history.nodes.retain(|node, _| image.nodes.contains_key(node));
+        let mut nodes = BTreeMap::new();
+        for node in image.nodes.keys().copied() {
+            nodes.insert(node, self.presence(node, history.nodes.entry(node).or_default()));
+        }
+
+        let unbroken = history.controller.filter(|period| now - period.last_seen < ELECTION_TIME);
+        history.controller = match self.base.controller() {
+            Some(_) => Some(LedPeriod { began: unbroken.map_or(now, |period| period.began), last_seen: now }),
+            None => unbroken,
+        };
+
+        let directory = self.base.peers.directory();
+        let mut formats = image.nodes.values().filter_map(|node| directory.formats_of(node.id, node.store));
+        Observation {
+            now_ms: self.base.clock.wall_ms(),
+            nodes,
+            controller_led_for: history.controller.map_or(Duration::ZERO, |period| now - period.began),
+            is_upgrading: formats.any(|formats| formats != directory.formats()),
+        }
+    }
+
+    /// A few missed heartbeats do not end a node's time without faults, because a busy node often misses some.
+    fn presence(&self, node: NodeId, streak: &mut Streak) -> Presence {
+        let router = &self.base.router;
+        let boot = router.heard_last(node);
+        if streak.boot != boot {
+            *streak = Streak { boot, ..Streak::default() };
+        }
+
+        let verdict = router.verdicts().of(node);
+        let runs = router.is_alive(node) || (streak.working_since.is_some() && !router.is_down(node));
+        let works = runs && !verdict.has_failed();
+        let is_stopping = router.peer(node).is_some_and(|peer| peer.stopping);
+        let is_healthy = works && verdict.fault.is_none() && !is_stopping && router.cut_from(node).is_empty();
+        streak.working_since = works.then(|| streak.working_since.unwrap_or_else(Instant::now));
+        streak.healthy_since = is_healthy.then(|| streak.healthy_since.unwrap_or_else(Instant::now));
+
+        let asked_ago =
+            self.metadata.replacement_asked_ago(node).filter(|_| !planted::is(Bug::RepairIgnoresReplacement));
+        match router.silence(node) {
+            Some(silence) if asked_ago.is_none_or(|ago| ago >= JOIN_REQUEST_TIME) => {
+                Presence::Silent(asked_ago.map_or(silence, |ago| ago.min(silence)))
+            }
+            _ => Presence::Heard {
+                working_for: streak.working_since.map(|since| since.elapsed()),
+                healthy_for: streak.healthy_since.map(|since| since.elapsed()),
+            },
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Measures how many bytes per second are written to each partition, as an average over ten minutes.
+//!
+//! Every replica samples the total bytes that its log has ever received, so a new leader already knows the average. A
+//! replica that is catching up would measure its copy instead of the clients' writes, and therefore starts again.
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::GroupId;
+use node_base::Base;
+use node_base::router::LocalPartition;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
+/// The samples that are kept of each partition. They span the ten minutes of the average.
+const SAMPLES: usize = 11;
+
+struct Sample {
+    at: Instant,
+    written_bytes: u64,
+}
+
+/// Tracks the write rate of the partitions that have a replica on this node. Clones share all state.
+#[derive(Clone)]
+pub struct TrafficMeter {
+    base: Arc<Base>,
+    samples: Arc<Mutex<BTreeMap<GroupId, VecDeque<Sample>>>>,
+}
+
+impl TrafficMeter {
+    pub(crate) fn new(base: Arc<Base>) -> Self {
+        Self { base, samples: Arc::default() }
+    }
+
+    /// Takes the samples that are due. Call it once a second, so that a new partition is measured from its start.
+    pub(crate) fn sample(&self) {
+        let mut samples = self.samples.lock();
+        let mut previous = std::mem::take(&mut *samples);
+        for local in self.base.router.locals() {
+            let group = local.group();
+            if !local.role().is_leader && self.base.router.behind(group).contains(&self.base.node_id()) {
+                continue;
+            }
+
+            let mut history = previous.remove(&group).unwrap_or_default();
+            if history.back().is_none_or(|last| last.at.elapsed() >= SAMPLE_INTERVAL) && is_voter(&local) {
+                history.extend(written_bytes(&local).map(|written_bytes| Sample { at: Instant::now(), written_bytes }));
+                history.drain(..history.len().saturating_sub(SAMPLES));
+            }
+            samples.insert(group, history);
+        }
+    }
+
+    /// The bytes written per second to each partition that this node leads.
+    pub fn of_led_partitions(&self) -> Vec<(GroupId, u64)> {
+        let locals = self.base.router.locals();
+        let led = locals.iter().filter(|local| local.role().is_leader);
+        led.filter_map(|local| Some((local.group(), self.bytes_per_second(local)?))).collect()
+    }
+
+    /// `None` until the partition's replica on this node has been sampled.
+    pub(crate) fn bytes_per_second(&self, local: &LocalPartition) -> Option<u64> {
+        let written_bytes = written_bytes(local)?;
+        let samples = self.samples.lock();
+        let oldest = samples.get(&local.group())?.front()?;
+        let seconds = oldest.at.elapsed().as_secs_f64().max(1.0);
+        Some((written_bytes.saturating_sub(oldest.written_bytes) as f64 / seconds) as u64)
+    }
+}
+
+fn is_voter(local: &LocalPartition) -> bool {
+    local.raft().status_now().voters.contains(&local.raft().replica())
+}
+
+/// `None` for a partition of `__consumer_offsets`, which stores no records.
+fn written_bytes(local: &LocalPartition) -> Option<u64> {
+    local.raft().partition(|machine| machine.state().log_bytes)
+}
