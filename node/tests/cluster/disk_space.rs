@@ -2,7 +2,7 @@
 use model::controller::OperationState;
 use model::{NodeId, PartitionIndex};
 use node::Node;
-use node::cluster::OperationError;
+use node::cluster::{OperationError, Rebalancing};
 use node::handles::NodeHandles;
 use node::monitor::Finding;
 

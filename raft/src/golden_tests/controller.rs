@@ -285,7 +285,9 @@ pub(super) fn migration_record() -> Migration {
 
 #[test]
 fn automation() {
-    let pin = |golden: &mut Golden, name: &str, command: &Automate| pin(golden, name, &Named(command.clone()));
+    fn pin(golden: &mut crate::golden::Golden, name: &str, command: &Automate) {
+        super::pin(golden, name, &Named(command.clone()));
+    }
     check("7/automation", |golden| {
         variants!(golden, Automate {
             Repair: Automate::Repair { token: u64::MAX / 3, node: NodeId(3), moves: vec![one_move()] };

@@ -22,6 +22,17 @@ pub struct Layout {
     pub has_long_log: bool,
     /// One entry per host: the free space above the reserve when a disk enters service there.
     pub spare_kib: Vec<u64>,
+    /// `None` keeps the product's defaults, which no run lasts long enough to reach.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delays: Option<Delays>,
+}
+
+/// The cluster configs `repair.after.ms` and `rebalance.after.ms`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Delays {
+    pub repair_ms: u64,
+    pub rebalance_ms: u64,
 }
 
 /// One event of a run. *For a while* means until the end of its act. A partition is named by the position of its Raft
@@ -119,6 +130,25 @@ pub enum Action {
     },
     /// The node's current directory is marked as unusable, and the operator uses `--recheck`.
     WrongMark {
+        node: u32,
+    },
+    /// Nobody acts for a while, so that the automation can.
+    Wait,
+    /// The operator limits the rate of copies until the runbook lifts the limit, so that operations take many seconds.
+    Throttle,
+    /// The automation is paused for a while.
+    PauseAutomation,
+    /// For a while, `nodes` cannot exchange packets with the nodes in `from`, or with all others if that is empty.
+    Split {
+        nodes: Vec<u32>,
+        from: Vec<u32>,
+    },
+    /// The node runs a release with a higher storage level for a while.
+    Upgrade {
+        node: u32,
+    },
+    /// Other files fill the node's disk to 90% for a while.
+    FillDisk {
         node: u32,
     },
 }

@@ -1,15 +1,21 @@
 //! The promises of the lifecycle simulation, one per file. They judge by the disks and by what the world has done.
 
+mod automatic_moves_safe;
+mod guards_hold;
 pub mod impostors_rejected;
 pub mod intact_serves;
 pub mod leaderless_reported;
+mod loss_repaired;
 mod plan_reached;
 mod reserve_kept;
 pub mod runbook_heals;
 pub mod writes_survive;
 
 use super::world::{Exit, World};
+use automatic_moves_safe::AutomaticSteps;
+use guards_hold::GuardsHold;
 use intact_serves::IntactServes;
+use loss_repaired::LossRepaired;
 use plan_reached::PlanReached;
 use reserve_kept::ReserveKept;
 
@@ -19,6 +25,9 @@ pub struct Observers {
     intact: IntactServes,
     reserve: ReserveKept,
     plans: PlanReached,
+    steps: AutomaticSteps,
+    guards: GuardsHold,
+    repairs: LossRepaired,
 }
 
 impl Observers {
@@ -26,5 +35,8 @@ impl Observers {
         self.intact.look(world, exits);
         self.reserve.look(world);
         self.plans.look(world);
+        let steps = self.steps.look(world);
+        self.guards.look(world, &steps);
+        self.repairs.look(world);
     }
 }

@@ -65,6 +65,48 @@ fn set_unreadable(world: &mut World, host: u32, is_unreadable: bool) {
     }
 }
 
+pub async fn split(world: &SharedWorld, nodes: &[u32], from: &[u32], length: Duration) -> bool {
+    let mut links = Vec::new();
+    world.with(|world| {
+        let is_opposite = |node: u32| !nodes.contains(&node) && (from.is_empty() || from.contains(&node));
+        for host in nodes.iter().filter_map(|node| world.host_of(*node)) {
+            let opposite = world.members().filter(|(_, directory)| is_opposite(directory.node));
+            links.extend(opposite.flat_map(|(other, _)| [[host, other], [other, host]]));
+        }
+    });
+    let set_cut = |world: &mut World, is_cut: bool| {
+        for [sender, receiver] in &links {
+            world.network.cut(*sender, *receiver, is_cut);
+        }
+    };
+
+    world.with(|world| set_cut(world, true));
+    world.sleep(length).await;
+    world.with(|world| set_cut(world, false));
+    !links.is_empty()
+}
+
+/// Restarts the node with a newer release, and steps back after a while.
+pub async fn upgrade(world: &SharedWorld, host: u32, length: Duration) -> bool {
+    stop(world, host).await;
+    world.with(|world| world.start(host, StartOptions { is_newer_release: true, ..StartOptions::default() }));
+    world.sleep(length).await;
+    stop(world, host).await;
+    world.with(|world| world.start(host, StartOptions::default()));
+    true
+}
+
+/// The other files leave the free space as it is, and only make the file system larger.
+pub async fn fill_disk(world: &SharedWorld, node: u32, length: Duration) -> bool {
+    let Some(disk) = world.with(|world| Some(world.directory(world.host_of(node)?)?.disk.clone())) else {
+        return false;
+    };
+    disk.set_reclaimable(disk.free_bytes() * 9, false);
+    world.sleep(length).await;
+    disk.set_reclaimable(0, false);
+    true
+}
+
 /// The product retries a failed read once, so a single `EIO` is no damage.
 pub fn fail_reads(world: &World, host: u32, is_io: bool) -> bool {
     let Some(directory) = world.directory(host) else { return false };

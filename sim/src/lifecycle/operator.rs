@@ -6,9 +6,13 @@ use node_admin::views::OperationView;
 use serde_json::{Value, json};
 
 use super::shared::{Request, SharedWorld};
-use super::tuning::{OBSERVATION_TIME, RETRY_INTERVAL, STEP_TIMEOUT, TARGET_TIMEOUT, TARGET_TIMEOUT_MARGIN};
+use super::tuning::{
+    OBSERVATION_TIME, RETRY_INTERVAL, STEP_TIMEOUT, TARGET_TIMEOUT, TARGET_TIMEOUT_MARGIN, THROTTLE_BYTES_PER_SECOND,
+};
 use super::world::StartOptions;
 use super::{machines, rules};
+
+pub const THROTTLE_KEY: &str = "leader.replication.throttled.rate";
 
 /// Starts an operation, and watches it for a while. The operation continues if it takes longer.
 pub async fn run_operation(world: &SharedWorld, path: &str, body: Value) -> bool {
@@ -69,6 +73,19 @@ pub async fn suspend(world: &SharedWorld, length: Duration) -> bool {
     }
     world.sleep(length).await;
     steer_all(world, "resume").await;
+    true
+}
+
+pub async fn throttle(world: &SharedWorld) -> bool {
+    world.post("/v1/configs", json!({ "set": { THROTTLE_KEY: THROTTLE_BYTES_PER_SECOND.to_string() } })).await.is_ok()
+}
+
+pub async fn pause_automation(world: &SharedWorld, length: Duration) -> bool {
+    if world.post("/v1/automation", json!({ "enabled": false })).await.is_err() {
+        return false;
+    }
+    world.sleep(length).await;
+    let _or_left_to_the_runbook = world.post("/v1/automation", json!({ "enabled": true })).await;
     true
 }
 

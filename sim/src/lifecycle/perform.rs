@@ -134,5 +134,14 @@ async fn carry_out(world: &SharedWorld, action: &Action, hosts: &[u32], duration
         Action::DuplicateId { node } => machines::duplicate_id(world, node, hosts[1]).await,
         Action::OldCopy { .. } => machines::start_old_copy(world, hosts[0]).await,
         Action::WrongMark { .. } => machines::wrong_mark(world, hosts[0]).await,
+        Action::Wait => {
+            world.sleep(length).await;
+            true
+        }
+        Action::Throttle => operator::throttle(world).await,
+        Action::PauseAutomation => operator::pause_automation(world, length).await,
+        Action::Split { ref nodes, ref from } => machines::split(world, nodes, from, length).await,
+        Action::Upgrade { .. } => machines::upgrade(world, hosts[0], length).await,
+        Action::FillDisk { node } => machines::fill_disk(world, node, length).await,
     }
 }

@@ -2,7 +2,7 @@
 
 use model::planted::Bug;
 
-use super::action::{Action, Outage};
+use super::action::{Action, Delays, Outage};
 use super::scenarios::{AT_ONCE, DURING_MOVES, Generator};
 use crate::schedule::Schedule;
 
@@ -61,7 +61,107 @@ pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
                 generator.then_for(AT_ONCE, 12_000..13_000, Action::Outage { node, cause: Outage::Kill });
             }
         }
+        _ => return repair_schedule(bug, seed).or_else(|| rebalance_schedule(bug, seed)),
+    }
+    Some(generator.finish())
+}
+
+/// A cluster with short delays, and with links so slow that an automatic operation takes many seconds.
+fn automated(seed: u64, nodes: u32) -> Generator {
+    let mut generator = Generator::new(seed, nodes);
+    generator.layout.delays = Some(Delays { repair_ms: 8_000, rebalance_ms: 8_000 });
+    generator.layout.link_delay_ms = 30;
+    generator
+}
+
+fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
+    let needs_five = matches!(bug, Bug::RepairInMassFailure | Bug::RepairDropsRack);
+    let mut generator = automated(seed, if needs_five { 5 } else { 4 });
+    let lose = Action::Lose { node: 3 };
+    let kill = |node| Action::Outage { node, cause: Outage::Kill };
+
+    match bug {
+        Bug::RepairWithoutDelay => generator.then_for(9_000..9_500, 5_000..5_500, kill(3)),
+        Bug::RepairIgnoresWitnesses => {
+            generator.then_for(AT_ONCE, 16_000..17_000, Action::Split { nodes: vec![3], from: vec![1, 2] });
+        }
+        Bug::RepairCountsLeaderlessTime => {
+            // The delay must exceed the minute for which the returned nodes prevent the repair anyway.
+            generator.layout.delays = Some(Delays { repair_ms: 85_000, rebalance_ms: 8_000 });
+            generator.layout.founders = 3;
+            generator.then(AT_ONCE, Action::Lose { node: 4 });
+            generator.then_for(AT_ONCE, 15_000..16_000, kill(1));
+            generator.then_for(AT_ONCE, 15_000..16_000, kill(2));
+            generator.then_for(AT_ONCE, 90_000..91_000, Action::Wait);
+        }
+        Bug::RepairInMassFailure => {
+            generator.then_for(AT_ONCE, 14_000..15_000, Action::Split { nodes: vec![4, 5], from: Vec::new() });
+        }
+        Bug::RepairOfDrainedNode => {
+            generator.then_for(AT_ONCE, 16_000..17_000, Action::Drain { node: 3, force: false });
+            generator.then_for(3_000..3_500, 12_000..13_000, kill(3));
+        }
+        Bug::AutomationDuringUpgrade => {
+            generator.then_for(AT_ONCE, 20_000..21_000, Action::Upgrade { node: 2 });
+            generator.then(4_000..5_000, lose);
+        }
+        Bug::RepairOutlivesOutage => {
+            generator.then(AT_ONCE, Action::Throttle);
+            generator.then_for(AT_ONCE, 10_000..10_500, kill(3));
+        }
+        Bug::RepairIgnoresReplacement => {
+            generator.then(AT_ONCE, Action::Throttle);
+            generator.then(AT_ONCE, lose);
+            generator.then(10_000..10_500, Action::Join { node: 3, reuses_address: true });
+        }
+        Bug::RepairDropsRack => {
+            generator.layout.racks = 3;
+            generator.then(AT_ONCE, lose);
+        }
+        Bug::RepairNeverStarts => {
+            generator.then(AT_ONCE, lose);
+            generator.then_for(AT_ONCE, 26_000..27_000, Action::Wait);
+        }
+        Bug::AutomaticCopiesUnlimited => generator.then(AT_ONCE, lose),
+        Bug::CancelNotHeld => {
+            generator.then(AT_ONCE, Action::Throttle);
+            generator.then(AT_ONCE, lose);
+            generator.then(10_000..10_500, Action::Cancel);
+        }
+        Bug::AutomationIgnoresSwitch => {
+            generator.then_for(AT_ONCE, 14_000..15_000, Action::PauseAutomation);
+            generator.then(AT_ONCE, lose);
+        }
         _ => return None,
     }
+    generator.then_for(AT_ONCE, 14_000..15_000, Action::Wait);
+    Some(generator.finish())
+}
+
+fn rebalance_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
+    let mut generator = automated(seed, if bug == Bug::RebalanceRepeats { 4 } else { 3 });
+    let join = Action::Join { node: 4, reuses_address: false };
+
+    match bug {
+        Bug::RebalanceWithoutDelay => generator.then(AT_ONCE, join),
+        Bug::RebalanceBesideUnhealthyNode => {
+            generator.then(AT_ONCE, join);
+            generator.then_for(5_000..5_500, 6_000..6_500, Action::Outage { node: 2, cause: Outage::Kill });
+        }
+        Bug::RebalanceFillsDisk => {
+            generator.then(AT_ONCE, join);
+            generator.then_for(AT_ONCE, 14_000..15_000, Action::FillDisk { node: 4 });
+        }
+        Bug::RebalanceRepeats | Bug::PinIgnored => {
+            for partition in 1..=4 {
+                generator.then(AT_ONCE, Action::Move { partition, to: vec![3, 2, 1] });
+            }
+            if bug == Bug::PinIgnored {
+                generator.then(AT_ONCE, join);
+            }
+        }
+        _ => return None,
+    }
+    generator.then_for(AT_ONCE, 14_000..15_000, Action::Wait);
     Some(generator.finish())
 }

@@ -5,7 +5,9 @@
 //!    dropped while the bad sector exists.
 //! 3. An impostor starts only in a calm cluster of three or more nodes, and no other process starts or ends meanwhile.
 //!    The product recognizes an impostor only by what the other nodes know of the original (ADR 065).
-//! 4. No lost directory returns during a recovery, because the operator has confirmed that those machines are off.
+//! 4. The network splits only in a calm cluster, and no process starts or ends meanwhile, because the other checkers
+//!    assume that running nodes reach each other.
+//! 5. No lost directory returns during a recovery, because the operator has confirmed that those machines are off.
 
 use std::collections::BTreeSet;
 
@@ -21,6 +23,9 @@ use super::world::World;
 pub fn hosts_for(world: &World, action: &Action) -> Option<Vec<u32>> {
     let (is_allowed, hosts) = match *action {
         Action::Drain { .. } | Action::Suspend | Action::Cancel | Action::AwaitOperations => (true, Vec::new()),
+        Action::Wait | Action::Throttle | Action::PauseAutomation => (true, Vec::new()),
+        Action::Split { .. } => (is_calm(world) && are_disks_intact(world), world.all_hosts().collect()),
+        Action::FillDisk { node } => (world.host_of(node).is_some(), Vec::new()),
         Action::Rebalance => (have_all_joined(world), Vec::new()),
         Action::Move { ref to, .. } => {
             (have_all_joined(world) && (to.len() >= 3 || are_disks_intact(world)), Vec::new())
@@ -40,7 +45,7 @@ pub fn hosts_for(world: &World, action: &Action) -> Option<Vec<u32>> {
         Action::Lose { node } | Action::NoVolume { node } => {
             (has_survivor_beside(world, node) && are_disks_intact(world), vec![world.host_of(node)?])
         }
-        Action::Outage { node, .. } => (true, vec![running_host(world, node)?]),
+        Action::Outage { node, .. } | Action::Upgrade { node } => (true, vec![running_host(world, node)?]),
         Action::ReadErrors { node, .. } => (true, vec![ready_host(world, node)?]),
         Action::BadSector { partition, replica, .. } => {
             (is_settled(world) && are_disks_intact(world), vec![replica_host(world, partition, replica)?])

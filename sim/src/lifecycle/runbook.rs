@@ -32,7 +32,8 @@ impl Runbook {
         let operations = operator::open_operations(world).await?;
 
         let lacks_space = has_finding(&health, &["disk_low", "copy_waiting"])
-            || operations.iter().any(|operation| operation.note.contains("disk space"));
+            || operations.iter().any(|operation| operation.note.contains("disk space"))
+            || health.findings.iter().any(|finding| finding.advice.starts_with("Add disk space"));
         if lacks_space {
             world.tell("the operator enlarges all disks");
             world.with(|world| world.members().for_each(|(_, directory)| directory.disk.free()));
@@ -44,6 +45,7 @@ impl Runbook {
         } else {
             finish_maintenance(world, &health, &operations).await;
             lower_default_replication(world).await;
+            release_automation(world, &health).await;
         }
         Ok(health)
     }
@@ -107,6 +109,17 @@ async fn finish_maintenance(world: &SharedWorld, health: &Health, operations: &[
 
     for path in paths {
         let _or_in_the_next_round = world.post(&path, json!({})).await;
+    }
+}
+
+/// Lifts the limit on copies, and enables the automation if health advises that.
+async fn release_automation(world: &SharedWorld, health: &Health) {
+    if world.with(|world| world.image.settings.cluster.contains_key(operator::THROTTLE_KEY)) {
+        let _or_in_the_next_round = world.post("/v1/configs", json!({ "unset": [operator::THROTTLE_KEY] })).await;
+    }
+    let is_advised = health.findings.iter().any(|finding| finding.advice.contains("`flotilla automation enable`"));
+    if is_advised && world.with(|world| world.image.settings.has(Level::V7)) {
+        let _or_in_the_next_round = world.post("/v1/automation", json!({ "enabled": true })).await;
     }
 }
 

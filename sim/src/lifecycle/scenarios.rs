@@ -10,10 +10,10 @@ use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
-use super::action::{Action, Layout, Outage};
+use super::action::{Action, Delays, Layout, Outage};
 use super::tuning::{
-    AMPLE_SPARE_KIB, LINK_DELAYS_MS, LONG_WAIT_EVERY, LONG_WAIT_TICK_MS, NODES_MAX, SCENARIO_GAP_MS, SCENARIOS_END_MS,
-    SMALL_SPARE_KIB, SPARE_HOSTS, TICK_MS,
+    AMPLE_SPARE_KIB, LINK_DELAYS_MS, LONG_WAIT_EVERY, LONG_WAIT_TICK_MS, NODES_MAX, REBALANCE_AFTER_MS,
+    REPAIR_AFTER_MS, SCENARIO_GAP_MS, SCENARIOS_END_MS, SMALL_SPARE_KIB, SPARE_HOSTS, TICK_MS,
 };
 use crate::entropy::mix;
 use crate::fault::Fault;
@@ -48,6 +48,10 @@ const SCENARIOS: &[Scenario] = &[
     Scenario { name: "identity", weight: 4, nodes: 3..=NODES_MAX, add: confuse_identity },
     Scenario { name: "addresses", weight: 2, nodes: 1..=NODES_MAX, add: change_addresses },
     Scenario { name: "read errors", weight: 2, nodes: 3..=NODES_MAX, add: fail_reads },
+    Scenario { name: "unattended loss", weight: 4, nodes: 4..=NODES_MAX, add: lose_unattended },
+    Scenario { name: "unattended join", weight: 3, nodes: 3..=NODES_MAX - 1, add: join_unattended },
+    Scenario { name: "flapping", weight: 1, nodes: 4..=NODES_MAX, add: flap },
+    Scenario { name: "split", weight: 2, nodes: 4..=NODES_MAX, add: split },
 ];
 
 /// Collects the acts of a schedule.
@@ -77,6 +81,7 @@ impl Generator {
             link_delay_ms: 0,
             has_long_log: false,
             spare_kib: vec![AMPLE_SPARE_KIB; (nodes + SPARE_HOSTS) as usize],
+            delays: None,
         };
         Self {
             rng: SmallRng::seed_from_u64(mix(seed)),
@@ -166,6 +171,34 @@ impl Generator {
         self.then(2_000..5_000, Action::Recover { interrupt_ms });
     }
 
+    /// Often gives the automation a reason to wait or to stop, at about the time at which it begins to work on `node`.
+    fn disturb_automation(&mut self, node: u32, delay_ms: u64) {
+        let before = delay_ms.saturating_sub(3_500)..delay_ms;
+        let during = delay_ms..delay_ms + 3_000;
+        let other = self.any_node();
+        match self.rng.random_range(0..12) {
+            0 => self.then_for(before, 4_000..8_000, Action::PauseAutomation),
+            1 => self.then_for(before, 4_000..8_000, Action::Upgrade { node: other }),
+            2 => self.then_for(AT_ONCE, 6_000..12_000, Action::FillDisk { node: other }),
+            3 => self.outage(before, other),
+            4 => self.then(during, Action::Rebalance),
+            5 => {
+                self.at_ms += delay_ms;
+                move_partition(self);
+            }
+            6 | 7 => {
+                self.at_ms += delay_ms + 1_000;
+                let target = self.pick(&[node, other]);
+                self.disturb_moves(target);
+            }
+            _ => {}
+        }
+    }
+
+    fn delays(&self) -> Delays {
+        self.layout.delays.expect("a drawn layout has delays")
+    }
+
     /// Usually interferes with the moves that have just started, of which `node` is a likely target.
     fn disturb_moves(&mut self, node: u32) {
         match self.rng.random_range(0..10) {
@@ -211,6 +244,8 @@ fn vary_layout(generator: &mut Generator, seed: u64) {
     generator.layout.racks = generator.pick(&[1, 2, 3, 3, 7]);
     generator.layout.link_delay_ms = generator.pick(&LINK_DELAYS_MS);
     generator.layout.has_long_log = generator.chance(25);
+    let repair_ms = generator.rng.random_range(REPAIR_AFTER_MS);
+    generator.layout.delays = Some(Delays { repair_ms, rebalance_ms: generator.rng.random_range(REBALANCE_AFTER_MS) });
 
     if nodes >= 5 && generator.chance(30) {
         generator.layout.replicas = 5;
@@ -320,6 +355,50 @@ fn lose_node(generator: &mut Generator) {
             generator.forget(node);
         }
     }
+}
+
+/// Loses one node, and leaves the repair to the cluster. The node may return, or be replaced, during the repair.
+fn lose_unattended(generator: &mut Generator) {
+    let node = generator.any_node();
+    let repair_ms = generator.delays().repair_ms;
+    let during_repair = repair_ms..repair_ms + 4_000;
+    if generator.chance(30) {
+        generator.then(AT_ONCE, Action::Throttle);
+    }
+    match generator.rng.random_range(0..4) {
+        0 => generator.then_for(AT_ONCE, during_repair, Action::Lose { node }),
+        1 => {
+            generator.then(AT_ONCE, Action::Lose { node });
+            generator.then(during_repair, Action::Join { node, reuses_address: true });
+        }
+        _ => {
+            generator.then(AT_ONCE, Action::Lose { node });
+            generator.disturb_automation(node, repair_ms);
+        }
+    }
+    generator.then_for(AT_ONCE, 5_000..25_000, Action::Wait);
+}
+
+fn join_unattended(generator: &mut Generator) {
+    let node = generator.new_node();
+    generator.join(node);
+    generator.disturb_automation(node, generator.delays().rebalance_ms + 1_000);
+}
+
+/// A node is down most of the time, but never for as long as `repair.after.ms`.
+fn flap(generator: &mut Generator) {
+    let node = generator.any_node();
+    for _ in 0..4 {
+        generator.then_for(AT_ONCE, 1_500..2_000, Action::Outage { node, cause: Outage::Kill });
+        generator.at_ms += 3_000;
+    }
+}
+
+fn split(generator: &mut Generator) {
+    let mut nodes = generator.some_nodes(3);
+    let from = nodes.split_off(generator.pick(&[1, 2]));
+    let from = if generator.chance(30) { from } else { Vec::new() };
+    generator.then_for(AT_ONCE, 5_000..14_000, Action::Split { nodes, from });
 }
 
 fn lose_several(generator: &mut Generator) {

@@ -28,6 +28,9 @@ pub const LINK_DELAYS_MS: [u64; 4] = [0, 0, 10, 30];
 pub const NODES_MAX: usize = 7;
 /// The hosts beside the initial nodes, for joins, clones and changed addresses.
 pub const SPARE_HOSTS: u32 = 3;
+/// The values of `repair.after.ms` and `rebalance.after.ms`. Some outages are shorter, and some longer.
+pub const REPAIR_AFTER_MS: Range<u64> = 4_000..9_000;
+pub const REBALANCE_AFTER_MS: Range<u64> = 2_000..5_000;
 /// Two events count as a pair if the second begins within this time of the end of the first.
 pub const AFTERMATH: Duration = Duration::from_secs(3);
 
@@ -42,6 +45,8 @@ pub const TOPICS_MAX: usize = 4;
 pub const BALLAST_PARTITIONS: i32 = 3;
 pub const BALLAST_RECORDS: usize = 4;
 pub const BALLAST_RECORD_BYTES: usize = 24 << 10;
+/// At this rate, the copy of a ballast partition takes about five seconds.
+pub const THROTTLE_BYTES_PER_SECOND: usize = 20 << 10;
 /// Smaller than a ballast record, so that reads reach the disk and its bad sectors.
 pub const TAIL_CACHE_BYTES: usize = 16 << 10;
 /// More entries than one append carries, so that a joining node sees an old version of the metadata first.
@@ -85,3 +90,12 @@ pub const RESERVE_TOLERANCE_BYTES: u64 = 8 << 10;
 /// How long a link is cut before a clone starts, and after the clone has exited. It exceeds the time for which a silent
 /// process keeps its node id, and the time that a node needs to judge the clone.
 pub const CUT_LINK_TIME: Duration = Duration::from_millis(5_500);
+/// How long a fact must have been true before the automation is expected to act on it. This covers heartbeats, the
+/// one-second cycle of a joining node, and a command that is on its way.
+pub const REACTION_TIME: Duration = Duration::from_secs(3);
+/// How much longer a silence may look to the product than to the checkers, which sample the nodes' opinions.
+pub const SILENCE_TOLERANCE: Duration = Duration::from_millis(1_500);
+/// A time without a leader of the controller that is clearly longer than an election.
+pub const CONTROLLER_OUTAGE: Duration = Duration::from_secs(8);
+/// How long after `repair.after.ms` a repair may take to rebuild one more replica.
+pub const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);

@@ -69,6 +69,8 @@ pub struct Host {
 pub struct StartOptions {
     pub is_founding: bool,
     pub recheck: bool,
+    /// The node announces a higher storage level than this build has.
+    pub is_newer_release: bool,
     /// The host whose address the node advertises instead of its own.
     pub advertised_host: Option<u32>,
     pub excuse: Option<&'static str>,
@@ -304,7 +306,8 @@ impl World {
         let config = self.config(host, node, options);
         let extras = Extras { recheck: options.recheck, ..Extras::default() };
         // A new cluster takes the storage level that its founders announce, and nobody raises that level.
-        let storage = if options.is_founding { self.layout.storage_level } else { Formats::OURS.storage };
+        let newest = Formats::OURS.storage + i16::from(options.is_newer_release);
+        let storage = if options.is_founding { self.layout.storage_level } else { newest };
         let api = Arc::new(OnceLock::new());
         let run =
             Run { running_since: self.now(), was_ready: false, excuse: options.excuse, api: Arc::downgrade(&api) };

@@ -1,5 +1,6 @@
 //! C6: from every state, the documented commands lead back to a healthy cluster. In such a cluster, every node is
-//! ready, every Raft group has a leader, no replica is moving, and every log can be written and read.
+//! ready, every Raft group has a leader, no replica is moving, and every log can be written and read. The automation
+//! has nothing left to do, so no replica will move later either.
 
 use node_admin::views::{Health, Severity};
 
@@ -66,7 +67,8 @@ fn require_healthy(world: &World, health: &Health) -> Result<(), String> {
     let mut problems = Vec::new();
     for finding in &health.findings {
         let is_unfinished = ["under_replicated", "drained", "leaving"].contains(&finding.kind.as_str());
-        if finding.severity == Severity::Problem || is_unfinished {
+        let is_automation_busy = finding.kind.starts_with("automation_") && world.layout.delays.is_some();
+        if finding.severity == Severity::Problem || is_unfinished || is_automation_busy {
             problems.push(finding.what.clone());
         }
     }

@@ -1,0 +1,98 @@
+//! C7: an automatic move keeps the number of its partition's replicas and racks. A repair replaces only the lost node,
+//! and a rebalance moves no pinned partition. A node receives at most two automatic copies at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::NodeId;
+use model::balance::Move;
+use model::controller::operations::MoveState;
+use model::controller::{Image, Operation, OperationKind};
+
+use crate::lifecycle::world::World;
+
+const NAME: &str = "C7 AutomaticMovesSafe";
+const COPIES_PER_NODE_MAX: usize = 2;
+
+/// Something that the automation has just done.
+pub struct Step {
+    pub operation: Arc<Operation>,
+    /// The move that has started, or `None` if the operation itself is new.
+    pub started: Option<Move>,
+}
+
+/// Follows the automatic operations through the versions of the metadata.
+#[derive(Default)]
+pub struct AutomaticSteps {
+    previous: Arc<Image>,
+    /// The positions of the moves that have started, by the token of their operation.
+    started: BTreeMap<u64, BTreeSet<u32>>,
+}
+
+impl AutomaticSteps {
+    /// Checks and returns the steps since the last call.
+    pub fn look(&mut self, world: &mut World) -> Vec<Step> {
+        let image = world.image.clone();
+        let previous = std::mem::replace(&mut self.previous, image.clone());
+        let mut steps = Vec::new();
+        let open = image.open_operations().filter(|_| image.version != previous.version);
+        for operation in open.filter(|operation| operation.kind.is_automatic()) {
+            if !self.started.contains_key(&operation.token) {
+                let is_repair = matches!(operation.kind, OperationKind::Repair(_));
+                world.history.count(if is_repair { "automatic repairs" } else { "automatic rebalances" });
+                steps.push(Step { operation: operation.clone(), started: None });
+            }
+
+            let started = self.started.entry(operation.token).or_default();
+            for (place, one) in operation.left() {
+                let has_started = matches!(image.move_state(one), MoveState::Copying | MoveState::Done);
+                // A manual operation may have chosen the same nodes.
+                if has_started && started.insert(place) && !is_moved_manually(&image, one) {
+                    if let Some(fault) = fault_of_move(&previous, operation.kind, one) {
+                        world.violate(format!("{NAME}: {:?} {fault}: {one:?}", operation.kind));
+                    }
+                    steps.push(Step { operation: operation.clone(), started: Some(one.clone()) });
+                }
+            }
+            if let Some(node) = overloaded_target(&image, operation) {
+                world.violate(format!(
+                    "{NAME}: node {node} receives over {COPIES_PER_NODE_MAX} automatic copies at once"
+                ));
+            }
+        }
+        steps
+    }
+}
+
+fn is_moved_manually(image: &Image, one: &Move) -> bool {
+    let manual = image.operations.values().filter(|operation| !operation.kind.is_automatic());
+    let mut moves = manual.flat_map(|operation| &operation.moves);
+    moves.any(|other| other.topic == one.topic && other.index == one.index && other.to == one.to)
+}
+
+/// `before` is the metadata before the move started.
+fn fault_of_move(before: &Image, kind: OperationKind, one: &Move) -> Option<&'static str> {
+    let racks = |nodes: &[NodeId]| {
+        nodes.iter().filter_map(|node| before.nodes.get(node)?.rack.clone()).collect::<BTreeSet<_>>().len()
+    };
+    let group = before.any_topic(&one.topic)?.partition(one.index)?.group;
+    let mut vacated = one.from.iter().filter(|node| !one.to.contains(node));
+
+    if one.to.len() != one.from.len() || racks(&one.to) < racks(&one.from) {
+        return Some("lowers the number of replicas or racks");
+    }
+    match kind {
+        OperationKind::Repair(lost) if vacated.any(|node| *node != lost) => Some("moves a replica of another node"),
+        OperationKind::AutomaticRebalance if before.automation().pins.contains(&group) => {
+            Some("moves a pinned partition")
+        }
+        _ => None,
+    }
+}
+
+fn overloaded_target(image: &Image, operation: &Operation) -> Option<NodeId> {
+    let copying = operation.left().map(|(_, one)| one).filter(|one| image.move_state(one) == MoveState::Copying);
+    let targets: Vec<NodeId> = copying.filter(|one| !is_moved_manually(image, one)).flat_map(Move::targets).collect();
+    let incoming = |node: &NodeId| targets.iter().filter(|target| *target == node).count();
+    targets.iter().copied().find(|node| incoming(node) > COPIES_PER_NODE_MAX)
+}

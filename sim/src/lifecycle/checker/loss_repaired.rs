@@ -1,0 +1,88 @@
+//! C9: if one node is lost, the others are healthy and no operator intervenes, the cluster rebuilds every replica of
+//! that node for which another node has room.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::NodeId;
+use model::automation::Policy;
+use model::controller::{OperationState, Partition};
+
+use crate::lifecycle::operator::THROTTLE_KEY;
+use crate::lifecycle::tuning::{AMPLE_SPARE_KIB, REPAIR_TIMEOUT, RETRY_INTERVAL};
+use crate::lifecycle::world::World;
+
+const NAME: &str = "C9 LossRepaired";
+
+/// A lost node whose replicas could be rebuilt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Backlog {
+    node: NodeId,
+    replicas: usize,
+}
+
+#[derive(Default)]
+pub struct LossRepaired {
+    next_poll: Duration,
+    /// The present backlog, and since when it has not changed.
+    waiting: Option<(Backlog, Duration)>,
+}
+
+impl LossRepaired {
+    pub fn look(&mut self, world: &mut World) {
+        let now = world.now();
+        if now < self.next_poll {
+            return;
+        }
+        self.next_poll = now + RETRY_INTERVAL / 4;
+
+        let unchanged = |backlog: Backlog| self.waiting.filter(|(known, _)| *known == backlog);
+        self.waiting = backlog(world).map(|backlog| unchanged(backlog).unwrap_or((backlog, now)));
+        if let Some((backlog, since)) = self.waiting
+            && now - since > Policy::of(&world.image).repair_after + REPAIR_TIMEOUT
+        {
+            world.violate(format!("{NAME}: {backlog:?} has not been repaired for {:?}", now - since));
+        }
+    }
+}
+
+fn backlog(world: &World) -> Option<Backlog> {
+    let lost = world.lost_nodes();
+    let node = NodeId(*lost.first().filter(|_| lost.len() == 1)?);
+    if !is_unattended(world) || world.host_of(node.0).is_some() {
+        return None;
+    }
+    let partitions = world.image.groups_of_node(node);
+    let replicas = partitions.filter(|(_, _, partition)| can_be_rebuilt(world, partition, node)).count();
+    (replicas > 0).then_some(Backlog { node, replicas })
+}
+
+/// Whether the automation is on, all other nodes are ready, and no action or operator holds anything up.
+fn is_unattended(world: &World) -> bool {
+    let image = &world.image;
+    let is_free = Policy::of(image).is_enabled
+        && image.duties.is_empty()
+        && image.automation().repair_cancelled_ms.is_none()
+        && !image.settings.cluster.contains_key(THROTTLE_KEY)
+        && image.open_operations().all(|one| one.kind.is_automatic() && one.state == OperationState::Running);
+    let is_intact = world.members().all(|(host, directory)| {
+        world.host(host).claimed_by.is_none() && !directory.disk.has_bad_rows() && world.unready_reason(host).is_none()
+    });
+    is_free && is_intact && !world.recovery.is_unfinished
+}
+
+/// Whether the partition has a majority without `lost`, and a node with a large disk can take the replica without
+/// costing the partition a rack.
+fn can_be_rebuilt(world: &World, partition: &Partition, lost: NodeId) -> bool {
+    let nodes: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
+    let racks = |nodes: &[NodeId]| nodes.iter().map(|node| node.0 % world.layout.racks).collect::<BTreeSet<_>>().len();
+    let has_room = world.members().any(|(_, spare)| {
+        let spare_id = NodeId(spare.node);
+        let replaced: Vec<NodeId> = nodes.iter().map(|node| if *node == lost { spare_id } else { *node }).collect();
+        !nodes.contains(&spare_id)
+            && racks(&replaced) >= racks(&nodes)
+            && spare.disk.free_bytes() > AMPLE_SPARE_KIB << 10
+    });
+    let has_leader = world.leader_of(partition.group).is_some();
+    nodes.len() >= 3 && partition.before().count() >= 3 && has_leader && (has_room || !nodes.contains(&lost))
+}
