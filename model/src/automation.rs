@@ -78,6 +78,8 @@ pub struct Observation {
     pub controller_led_for: Duration,
     /// Whether some nodes support other formats than the rest, as during a rolling upgrade.
     pub is_upgrading: bool,
+    /// The nodes whose disk is more than 80% full.
+    pub full_disks: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,6 +134,8 @@ pub enum Decision {
     Start(Task, Vec<Move>),
     /// Cancel the automatic rebalance with this id, because the node needs a repair.
     Preempt(u64, NodeId),
+    /// Cancel the paused repair with this id, because its node has returned. It would prevent all later repairs.
+    Abandon(u64, NodeId),
     /// The automatic operation with this id is in progress.
     Running(u64),
 }
@@ -159,6 +163,13 @@ impl<'a> Situation<'a> {
     /// Decides what the automation does next. Pass a `fleet` only after [`Decision::NeedsFleet`].
     pub fn decide(&self, fleet: Option<&Fleet>) -> Decision {
         let running = self.image.open_operations().find(|operation| operation.kind.is_automatic());
+        if let Some(paused) = running.filter(|operation| operation.state == OperationState::Paused)
+            && let OperationKind::Repair(node) = paused.kind
+            && self.silence(node).is_none()
+        {
+            return Decision::Abandon(paused.id, node);
+        }
+
         match (running, self.decide_repair(fleet)) {
             (None, Some(repair)) => repair,
             (None, None) => self.decide_rebalance(fleet),
@@ -176,7 +187,7 @@ impl<'a> Situation<'a> {
         }
         match operation.kind {
             OperationKind::Repair(node) => self.repair_restraint(node),
-            _ => self.rebalance_restraint(),
+            _ => self.rebalance_restraint(operation),
         }
     }
 

@@ -91,6 +91,8 @@ pub struct Fleet {
     pub nodes: BTreeMap<NodeId, Carrier>,
     pub pieces: Vec<Piece>,
     pub disks: Disks,
+    /// The number of replicas at which a node takes no more. `None` is no limit.
+    pub replicas_per_node_max: Option<usize>,
 }
 
 /// A planned change of a partition's nodes, or of their order.
@@ -362,12 +364,20 @@ impl<'a> Draft<'a> {
     /// Whether the replica of a piece on `from` may go to `to`.
     fn may_go(&self, place: usize, from: NodeId, to: NodeId) -> bool {
         let nodes = &self.placed[place];
-        let free = !self.fixed.contains(&place) && self.takes(to) && !nodes.contains(&to);
+        let free = !self.fixed.contains(&place) && self.is_free(place, to);
         free && self.layout.spanned(&self.replaced(place, from, to)) >= self.layout.spanned(nodes)
     }
 
     fn has_free_node(&self, place: usize) -> bool {
-        self.fleet.nodes.keys().any(|node| self.takes(*node) && !self.placed[place].contains(node))
+        self.fleet.nodes.keys().any(|node| self.is_free(place, *node))
+    }
+
+    /// Whether `node` can take a further replica, and has none of this partition.
+    fn is_free(&self, place: usize, node: NodeId) -> bool {
+        let is_below_limit = |max: usize| self.loads.get(&node).is_none_or(|load| load.replicas < max);
+        self.takes(node)
+            && !self.placed[place].contains(&node)
+            && self.fleet.replicas_per_node_max.is_none_or(is_below_limit)
     }
 
     fn relocate(&mut self, place: usize, from: NodeId, to: NodeId) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{Decision, Guard, Presence, Restraint, Situation, Task};
 use crate::balance::{self, Fleet, Move, Why};
-use crate::controller::OperationKind;
+use crate::controller::{Operation, OperationKind};
 use crate::ids::NodeId;
 use crate::planted::{self, Bug};
 
@@ -27,10 +27,15 @@ impl Situation<'_> {
         }
     }
 
-    pub(super) fn rebalance_restraint(&self) -> Option<Restraint> {
+    pub(super) fn rebalance_restraint(&self, rebalance: &Operation) -> Option<Restraint> {
         // These operations were planned without the moves that still wait, so doing both would overshoot.
         let replaces_plan = |kind| matches!(kind, OperationKind::Rebalance | OperationKind::Decommission(_));
         if self.manual_operations().any(|operation| replaces_plan(operation.kind)) {
+            return Some(Restraint::Obsolete);
+        }
+        // Clients can fill a disk after the plan was made. A new plan takes that into account.
+        let mut targets = rebalance.left().flat_map(|(_, one)| one.targets());
+        if targets.any(|node| self.seen.full_disks.contains(&node)) && !planted::is(Bug::RebalanceFillsDisk) {
             return Some(Restraint::Obsolete);
         }
         self.check_enabled().and_then(|()| self.check_calm()).err().map(Restraint::Wait)

@@ -3,6 +3,7 @@
 //! the rest of the cluster worked.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::{Decision, Guard, Presence, Restraint, Situation, Task};
 use crate::balance::{self, Fleet};
@@ -15,9 +16,7 @@ impl Situation<'_> {
         let mut first_wait = None;
         let nodes = self.seen.nodes.keys().copied();
         for node in nodes.filter(|node| self.silence(*node).is_some() && self.image.is_used(*node)) {
-            let guards =
-                self.check_repair(node).and_then(|()| self.check_hold(self.image.automation().repair_cancelled_ms));
-            match (guards, fleet) {
+            match (self.check_repair_start(node), fleet) {
                 (Ok(()), _) if planted::is(Bug::RepairNeverStarts) => {}
                 (Ok(()), None) => return Some(Decision::NeedsFleet(Task::Repair(node))),
                 (Ok(()), Some(fleet)) => match self.plan_repair(fleet, node) {
@@ -42,6 +41,14 @@ impl Situation<'_> {
         }
     }
 
+    /// When a network split heals or the power returns, nodes come back one by one. A new repair therefore waits until
+    /// the others have run for a while, so that the last node does not look like a single failure.
+    fn check_repair_start(&self, node: NodeId) -> Result<(), Guard> {
+        self.check_repair(node)?;
+        self.check_single_failure(node, self.policy.settling_time())?;
+        self.check_hold(self.image.automation().repair_cancelled_ms)
+    }
+
     /// Checks the guards that need an operator before those that only need time, so that health names a lasting obstacle
     /// as soon as the node is down.
     fn check_repair(&self, node: NodeId) -> Result<(), Guard> {
@@ -49,7 +56,7 @@ impl Situation<'_> {
             return Err(Guard::Maintenance(node));
         }
         self.check_enabled()?;
-        self.check_single_failure(node)?;
+        self.check_single_failure(node, Duration::ZERO)?;
         self.check_upgrade()?;
         if !self.has_spare_node(node) {
             return Err(Guard::NoSpareNode);
@@ -72,9 +79,9 @@ impl Situation<'_> {
         }
     }
 
-    /// A node that has just returned still counts as down. When a network split heals or the power returns, nodes come
-    /// back one by one, and the last must not look like a single failure.
-    fn check_single_failure(&self, node: NodeId) -> Result<(), Guard> {
+    /// Checks that no other node with replicas is down, unless its rack is lost together with `node`. A node that has
+    /// returned still counts as down for `settling_time`.
+    fn check_single_failure(&self, node: NodeId, settling_time: Duration) -> Result<(), Guard> {
         let rack = self.rack_of(node);
         let mut rack_mates = self.seen.nodes.keys().filter(|other| self.rack_of(**other) == rack);
         let is_rack_lost = rack.is_some() && rack_mates.all(|other| self.silence(*other).is_some());
@@ -83,7 +90,7 @@ impl Situation<'_> {
         for (other, presence) in self.seen.nodes.iter().filter(|(other, _)| **other != node) {
             let is_down = match presence {
                 Presence::Silent(_) => !(is_rack_lost && self.rack_of(*other) == rack),
-                Presence::Heard { working_for, .. } => *working_for < Some(self.policy.settling_time()),
+                Presence::Heard { working_for, .. } => *working_for < Some(settling_time),
             };
             if is_down && self.image.is_used(*other) {
                 down.push(*other);

@@ -29,7 +29,7 @@ fn piece(place: usize, bytes: u64, replicas: &[u32]) -> Piece {
 fn fleet(racks: &[Option<&str>], pieces: &[(u64, &[u32])]) -> Fleet {
     let nodes = (1..).zip(racks).map(|(node, rack)| (NodeId(node), carrier(*rack))).collect();
     let pieces = pieces.iter().enumerate().map(|(place, (bytes, nodes))| piece(place, *bytes, nodes)).collect();
-    Fleet { nodes, pieces, disks: Disks::default() }
+    Fleet { nodes, pieces, ..Fleet::default() }
 }
 
 /// The fleet as it is once the plan is carried out.
@@ -201,7 +201,7 @@ fn any_fleet() -> impl Strategy<Value = Fleet> {
             made
         };
         let pieces = pieces.into_iter().enumerate().map(make).collect();
-        Fleet { nodes, pieces, disks: Disks::default() }
+        Fleet { nodes, pieces, ..Fleet::default() }
     })
 }
 

@@ -302,7 +302,9 @@ pub(super) fn operate(image: &mut Image, operate: Operate, now_ms: i64) -> Resul
 }
 
 fn steer(image: &mut Image, id: u64, to: OperationState, note: String, now_ms: i64) -> Result<u64, Error> {
-    if to.is_end() {
+    if to == OperationState::Finished {
+        automatic::settle_newcomers(image, id);
+    } else if to.is_end() {
         automatic::keep_newcomers(image, id, |_| true);
     }
     change_operation(image, id, now_ms, |operation| {

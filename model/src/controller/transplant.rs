@@ -14,6 +14,7 @@ use super::automation::AutomationState;
 use super::placement::{Loads, Terms};
 use super::{Error, Image, Node, Partition, Retirements, Snapshot};
 use crate::ids::{GroupId, NodeId, StoreId};
+use crate::level::Level;
 
 /// Restoring a backup skips at least this many producer ids, which is more than the original cluster can be expected to
 /// have allocated since the backup.
@@ -90,6 +91,10 @@ impl Snapshot {
     fn place_anew(&mut self, stores: &BTreeMap<NodeId, StoreId>) -> Result<(), Error> {
         let empty = Image::restore(Snapshot { nodes: self.nodes.clone(), ..Image::default().snapshot() });
         let mut loads = Loads::of(&empty, &Terms::default());
+        let holders: BTreeSet<NodeId> =
+            self.topics.iter().flat_map(|topic| &topic.partitions).flat_map(Partition::nodes).collect();
+        let mut newcomers = &stores.keys().copied().collect::<BTreeSet<_>>() - &holders;
+        newcomers.retain(|_| self.settings.has(Level::V7) && !self.topics.is_empty());
         let old_pins = &self.settings.sections.automation.pins;
         let mut pins = BTreeSet::new();
         for partition in self.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -103,7 +108,7 @@ impl Snapshot {
             *partition = Partition::new(partition.group, &nodes);
         }
         Arc::make_mut(&mut self.settings.sections).automation =
-            Arc::new(AutomationState { pins, ..AutomationState::default() });
+            Arc::new(AutomationState { pins, newcomers, ..AutomationState::default() });
         Ok(())
     }
 }

@@ -66,13 +66,14 @@ impl Automation {
                 continue;
             }
 
-            if let Decision::NeedsFleet(_) = Situation::new(&image, &seen).decide(None) {
+            let mut decision = Situation::new(&image, &seen).decide(None);
+            if let Decision::NeedsFleet(_) = decision {
                 let policy = Policy::of(&image);
                 plan_at = Instant::now() + PLAN_INTERVAL.min(policy.repair_after).min(policy.rebalance_after);
-                let (_, _, decision) = self.decide().await;
-                if let Err(error) = self.act(decision).await {
-                    tracing::info!(target: LOG_TARGET, %error, "cannot start an automatic operation; retrying");
-                }
+                (_, _, decision) = self.decide().await;
+            }
+            if let Err(error) = self.act(decision).await {
+                tracing::info!(target: LOG_TARGET, %error, "cannot start or cancel an automatic operation; retrying");
             }
         }
     }
@@ -119,12 +120,16 @@ impl Automation {
                 self.operations.operate(Operate::Automate(Named(command))).await.map(drop)
             }
             Decision::Preempt(id, node) => {
-                let note = format!("the replicas of node {node} must be rebuilt first");
-                let withdrawal = Operate::Automate(Named(Automate::Withdraw { id, note }));
-                self.operations.abort(id, OperationState::Cancelled, withdrawal).await
+                self.withdraw(id, format!("the replicas of node {node} must be rebuilt first")).await
             }
+            Decision::Abandon(id, node) => self.withdraw(id, format!("node {node} has returned")).await,
             Decision::Idle | Decision::Wait(..) | Decision::NeedsFleet(_) | Decision::Running(_) => Ok(()),
         }
+    }
+
+    async fn withdraw(&self, id: u64, note: String) -> Result<(), OperationError> {
+        let withdrawal = Operate::Automate(Named(Automate::Withdraw { id, note }));
+        self.operations.abort(id, OperationState::Cancelled, withdrawal).await
     }
 
     /// Limits the rate at which this node sends the copies of an automatic repair or rebalance. A copy can only finish

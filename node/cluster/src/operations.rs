@@ -183,11 +183,7 @@ impl ClusterAdmin {
         let mut moves = plan.moves;
         moves.truncate(limits::OPERATION_MOVES_MAX);
         if moves.is_empty() {
-            // The plan counts the copies of an automatic rebalance as done, so the caller must wait for those.
-            let image = self.image();
-            let automatic = image.open_operations().find(|one| one.kind == OperationKind::AutomaticRebalance);
-            let running = automatic.filter(|one| what == Rebalancing::Replicas && one.state == OperationState::Running);
-            return Ok(running.map(|one| one.id));
+            return Ok(None);
         }
 
         let token = rand::random();

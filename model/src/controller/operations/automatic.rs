@@ -111,6 +111,18 @@ pub(super) fn keep_newcomers(image: &mut Image, id: u64, is_abandoned: impl Fn(u
     }
 }
 
+/// If `id` is a manual rebalance that is about to finish, records that the nodes to which it has moved replicas have
+/// their share. Replicas that it has added to raise a replication factor do not count.
+pub(super) fn settle_newcomers(image: &mut Image, id: u64) {
+    let rebalance = image.open_operations().find(|one| one.id == id && one.kind == OperationKind::Rebalance);
+    let moves = rebalance.into_iter().flat_map(|rebalance| &rebalance.moves);
+    let targets: BTreeSet<NodeId> =
+        moves.filter(|one| one.to.len() == one.from.len()).flat_map(Move::targets).collect();
+    if !image.automation().newcomers.is_disjoint(&targets) {
+        change_automation(image, |state| state.newcomers.retain(|node| !targets.contains(node)));
+    }
+}
+
 pub(super) fn groups_of(image: &Image, moves: &[Move]) -> Vec<GroupId> {
     let partitions = moves.iter().filter_map(|one| image.any_topic(&one.topic)?.partition(one.index));
     partitions.map(|partition| partition.group).collect()

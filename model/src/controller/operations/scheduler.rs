@@ -308,7 +308,7 @@ fn overtaken_note(operation: &Operation, progress: &Progress) -> Option<String> 
     }
     let fate = match operation.kind {
         OperationKind::Repair(node) => format!("were left alone because node {node} returned or an operator took over"),
-        OperationKind::AutomaticRebalance => "were left alone because an operator took over".to_owned(),
+        OperationKind::AutomaticRebalance => "were left to a manual operation or a later plan".to_owned(),
         _ => "were deleted or reassigned meanwhile".to_owned(),
     };
     Some(format!("{} partition(s) {fate}: {}", overtaken.len(), names(&overtaken)))

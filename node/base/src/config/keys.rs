@@ -197,7 +197,8 @@ keys! {
         "Time after which an idle partition stops sending heartbeats. With 0s, the heartbeats never stop.";
     "raft.catch_up_bytes_per_second" node.raft.catch_up_bytes_per_second as ByteSize:
         "Maximum total rate of replication to new replicas that are still catching up and do not vote yet. It must \
-         exceed the rate at which clients write to the moving partitions. 0 means no limit.";
+         exceed the rate at which clients write to the moving partitions. 0 means no limit for manual \
+         operations, and 50 MiB/s for automatic ones.";
     "raft.leader_balance_check" node.raft.leader_balance_check:
         "Interval at which partition leadership is moved back to the preferred leaders. 0s disables this.";
     "archive.to" archive.to:

@@ -139,5 +139,5 @@ fn fleet(metadata: &MetadataResponse) -> Fleet {
             ..Piece::default()
         })
     });
-    Fleet { nodes: nodes.collect(), pieces: pieces.collect(), disks: Disks::default() }
+    Fleet { nodes: nodes.collect(), pieces: pieces.collect(), ..Fleet::default() }
 }

@@ -67,13 +67,13 @@ impl AutomationReport {
 
         let (task, guard) = match decision {
             Decision::Idle => {
-                report.message = "no node needs a repair or its share of the replicas".to_owned();
+                report.message = "no repair or rebalance is needed at the moment".to_owned();
                 return report;
             }
             Decision::Wait(task, guard) => (task, Some(guard)),
             Decision::NeedsFleet(task) | Decision::Start(task, _) => (task, None),
             Decision::Preempt(_, node) => (Task::Repair(node), None),
-            Decision::Running(id) => {
+            Decision::Running(id) | Decision::Abandon(id, _) => {
                 let operation = &image.operations[&id];
                 match situation.restraint(operation) {
                     Some(Restraint::Wait(guard)) => (task_of(operation), Some(guard)),
@@ -92,7 +92,10 @@ impl AutomationReport {
             return report;
         };
         let is_overdue = matches!(task, Task::Repair(node) if situation.silence(node) >= Some(policy.repair_after));
-        let is_intended = matches!(guard, Guard::NotFinalized | Guard::Disabled | Guard::Maintenance(_));
+        let is_intended = matches!(
+            guard,
+            Guard::NotFinalized | Guard::Disabled | Guard::Maintenance(_) | Guard::ControllerInterrupted(_)
+        );
         report.status = if is_overdue && !is_intended { AutomationStatus::Blocked } else { AutomationStatus::Waiting };
         report.guard = Some(guards::name(&guard).to_owned());
         report.remaining_ms = guards::remaining(&guard).map(|time| time.as_millis() as u64);
@@ -108,7 +111,7 @@ impl AutomationReport {
         let note = if note.is_empty() { String::new() } else { format!("; {note}") };
         self.status = AutomationStatus::Running;
         self.message = format!("{subject} has moved {finished} of {total} partitions ({copied}){note}");
-        self.advice = format!("`flotilla operation show {id}` lists its moves.");
+        self.advice = format!("`flotilla operation describe {id}` lists its moves.");
     }
 
     /// Fills in the task and its nodes, and returns its name for the message.

@@ -36,7 +36,9 @@ pub(crate) fn reason(guard: &Guard) -> String {
         Guard::Cancelled(_) => "an operator has cancelled the last one".to_owned(),
         Guard::Paused(id) => format!("operation {id} is paused"),
         Guard::Delay(_) => "its delay has not passed".to_owned(),
-        Guard::ControllerInterrupted(_) => "its delay began again when the controller regained a leader".to_owned(),
+        Guard::ControllerInterrupted(_) => {
+            "its delay began again when this node started or the controller regained a leader".to_owned()
+        }
         Guard::MassFailure(others) if others.len() == 1 => {
             format!("{} is down too, or has only just returned", nodes(others.iter().copied()))
         }
@@ -94,7 +96,7 @@ pub(crate) fn advice(guard: &Guard, registered: usize) -> String {
                 "Add disk space or a node, or delete data. An automatic rebalance leaves 20% of each disk free."
             }
             Why::NoPlace(_) => "Add a node in the lost node's rack, or in a new rack.",
-            Why::NoNode(_) => "Add a node.",
+            Why::NoNode(_) => "Add a node, or raise `limits.partitions_max` if the nodes have reached it.",
             Why::Changing => "Resume or cancel the operations that `flotilla operation ls` shows.",
             Why::NoMajority | Why::Down(_) => {
                 "Start the missing nodes. If they are lost for good, run `flotilla cluster recover`."

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use model::NodeId;
 use model::automation::{Observation, Presence};
-use model::controller::Image;
+use model::controller::{Image, Node};
+use model::limits::REBALANCE_DISK_PERCENT_MAX;
 use model::planted::{self, Bug};
 use node_base::Base;
 use parking_lot::Mutex;
@@ -75,12 +76,19 @@ impl Observer {
         };
 
         let directory = self.base.peers.directory();
-        let mut formats = image.nodes.values().filter_map(|node| directory.formats_of(node.id, node.store));
+        // A lost node that is repaired but not removed keeps its old release forever.
+        let matters = |node: NodeId| self.base.is_alive(node) || image.is_used(node);
+        let is_different = |node: &Node| {
+            directory.formats_of(node.id, node.store).is_some_and(|formats| formats != directory.formats())
+        };
+        let mut disks = self.base.disk_spaces();
+        disks.retain(|_, disk| disk.used_percent() > Some(REBALANCE_DISK_PERCENT_MAX));
         Observation {
             now_ms: self.base.clock.wall_ms(),
             nodes,
             controller_led_for: history.controller.map_or(Duration::ZERO, |period| now - period.began),
-            is_upgrading: formats.any(|formats| formats != directory.formats()),
+            is_upgrading: image.nodes.values().any(|node| is_different(node) && matters(node.id)),
+            full_disks: disks.into_keys().collect(),
         }
     }
 

@@ -10,7 +10,7 @@ use model::balance::{self, Carrier, Disks, Fleet, Move, Piece, Plan, Risk};
 use model::controller::operations::MoveState;
 use model::controller::{Duty, Image};
 use model::planted::{self, Bug};
-use model::{GroupId, NodeId, PartitionIndex};
+use model::{GroupId, NodeId, PartitionIndex, limits};
 use node_base::Base;
 use node_base::rpc::requests::{Sizes, Traffic};
 
@@ -65,6 +65,14 @@ fn unfinished_copies(image: &Image) -> Vec<Move> {
     moves
 }
 
+/// Returns the Raft groups of the partitions that an automatic repair or rebalance is copying now.
+fn automatic_copies(image: &Image) -> BTreeSet<GroupId> {
+    let automatic = image.open_operations().filter(|operation| operation.kind.is_automatic());
+    let moves = automatic.flat_map(|operation| operation.left()).map(|(_, one)| one);
+    let copying = moves.filter(|one| image.move_state(one) == MoveState::Copying);
+    copying.filter_map(|one| Some(image.any_topic(&one.topic)?.partition(one.index)?.group)).collect()
+}
+
 /// Computes which replicas and leaderships should move to spread them evenly over the nodes, and which partitions would
 /// lose their majority if a node stopped. Changes nothing.
 #[derive(Clone)]
@@ -101,24 +109,23 @@ impl Planner {
         };
         let nodes = image.nodes.values().map(|node| (node.id, carrier(node))).collect();
 
-        let automatic = image.open_operations().filter(|operation| operation.kind.is_automatic());
-        let automatic = automatic.flat_map(|operation| operation.left()).map(|(_, one)| one);
-        let automatic = automatic.filter(|one| image.move_state(one) == MoveState::Copying);
-        let automatic: BTreeSet<_> = automatic.map(|one| (&one.topic, one.index)).collect();
+        let automatic = automatic_copies(&image);
         let now_ms = self.base.clock.wall_ms();
         let mut pieces = Vec::new();
         for topic in image.topics.values() {
             for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
                 let replicas: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
                 let behind = self.replicas.behind(partition.group);
-                let well = |node: &NodeId| alive.contains(node) && !behind.contains(node);
+                let is_automatic = automatic.contains(&partition.group);
+                let is_copy = |node: NodeId| is_automatic && partition.adding.iter().any(|new| new.node() == node);
+                let well = |node: &NodeId| alive.contains(node) && (!behind.contains(node) || is_copy(*node));
                 pieces.push(Piece {
                     topic: topic.name.clone(),
                     index,
                     bytes: sizes.get(&partition.group).copied().unwrap_or(0),
                     well: replicas.iter().copied().filter(well).collect(),
                     replicas,
-                    is_changing: partition.is_changing && !automatic.contains(&(&topic.name, index)),
+                    is_changing: partition.is_changing && !is_automatic,
                     traffic: 0,
                     is_pinned: image.automation().pins.contains(&partition.group),
                     was_moved_for_traffic: image.automation().was_moved_for_traffic(partition.group, now_ms),
@@ -126,7 +133,8 @@ impl Planner {
             }
         }
 
-        let mut fleet = Fleet { nodes, pieces, disks: Disks::new(self.base.disk_spaces()) };
+        let mut fleet =
+            Fleet { nodes, pieces, disks: Disks::new(self.base.disk_spaces()), replicas_per_node_max: None };
         fleet.count_copies(&unfinished_copies(&image));
         fleet
     }
@@ -228,6 +236,7 @@ impl Planner {
         let verdict = self.base.router.verdicts().of(node);
         let checks_backlogs = !verdict.has_failed() && !planted::is(Bug::BacklogIgnored);
         let image = self.base.image();
+        self.restore_voters(&image, &mut fleet);
         let mut measurements = Vec::new();
         fleet.pieces.retain(|piece| piece.replicas.contains(&node));
         for piece in &mut fleet.pieces {
@@ -251,10 +260,25 @@ impl Planner {
         risks
     }
 
+    /// Describes each partition that an automatic operation is copying by its original replicas. Those form its majority
+    /// until the new replicas have caught up.
+    fn restore_voters(&self, image: &Image, fleet: &mut Fleet) {
+        let copying = automatic_copies(image);
+        for piece in &mut fleet.pieces {
+            let group = group_of(image, piece).filter(|group| copying.contains(group));
+            if let Some(partition) = group.and_then(|group| image.placed(group)) {
+                piece.replicas = partition.before().map(|replica| replica.node()).collect();
+                piece.well =
+                    &piece.replicas.iter().copied().collect::<BTreeSet<_>>() - &self.replicas.behind(partition.group);
+            }
+        }
+    }
+
     /// Collects the nodes and partitions for an automatic repair or rebalance, in which a node that is not ready to
-    /// serve clients receives no replicas.
+    /// serve clients, or has reached `limits.partitions_max`, receives no replicas.
     pub(crate) async fn ready_fleet(&self) -> Fleet {
         let (mut fleet, nodes) = tokio::join!(self.lasting_fleet(), self.nodes.list_with_state());
+        fleet.replicas_per_node_max = Some(self.base.config.limits.partitions_max.min(limits::REPLICAS_PER_NODE_MAX));
         for node in nodes {
             if let Some(carrier) = fleet.nodes.get_mut(&node.id) {
                 carrier.takes &= node.state.is_some_and(|state| state.not_ready.is_none());
