@@ -247,6 +247,13 @@ groups:
         annotations:
           summary: "Replicas cannot be copied to {{ $value }} nodes because their disks are too full. Find the nodes with `flotilla cluster health`. Free disk space, or cancel the moves."
           runbook: docs/runbook.md#a-copy-waits-for-disk-space
+      - alert: RepairBlocked
+        expr: flotilla:findings{kind="repair_blocked"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A node has been down for longer than repair.after.ms, but the cluster cannot rebuild its replicas on other nodes. Run `flotilla automation status` to see the reason and what to do."
+          runbook: docs/runbook.md#a-repair-or-rebalance-waits
       - alert: ReplicasDiffer
         expr: max by (cluster_id, group, nodes) (flotilla_replicas_differ_at_index * on (job, instance) group_left (cluster_id) flotilla:node)
         for: 0m

@@ -7,6 +7,7 @@
 
 mod acls;
 mod archive;
+mod automation;
 mod backups;
 mod budget;
 mod configs;

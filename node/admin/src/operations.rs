@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
-use super::views::{Begun, MoveView, OperationView, PlanView};
+use super::views::{Begun, MoveView, OperationView, PinView, PlanView};
 
 /// How often a watched operation is checked for changes.
 const TELL: Duration = Duration::from_millis(500);
@@ -33,11 +33,19 @@ pub struct Levelling {
     /// Balance only the leaders, without copying data.
     #[serde(default)]
     leaders_only: bool,
+    /// Spread the leaders of busy partitions, without copying data. Cannot be combined with `leaders_only`.
+    #[serde(default)]
+    traffic: bool,
 }
 
 impl Levelling {
-    fn rebalancing(&self) -> Rebalancing {
-        if self.leaders_only { Rebalancing::Leaders } else { Rebalancing::Replicas }
+    fn rebalancing(&self) -> Result<Rebalancing, Problem> {
+        match (self.leaders_only, self.traffic) {
+            (false, false) => Ok(Rebalancing::Replicas),
+            (true, false) => Ok(Rebalancing::Leaders),
+            (false, true) => Ok(Rebalancing::Traffic),
+            (true, true) => Err(Problem::unprocessable("set only one of the fields `leaders_only` and `traffic`")),
+        }
     }
 }
 
@@ -82,10 +90,15 @@ fn view(operation: &Operation) -> OperationView {
         OperationState::Finished => "finished",
         OperationState::Failed => "failed",
     };
+    let node = match operation.kind {
+        OperationKind::Repair(node) => Some(node),
+        other => other.node(),
+    };
     OperationView {
         id: operation.id,
         kind: kind.to_owned(),
-        node: operation.kind.node().map(|node| node.0),
+        automatic: operation.kind.is_automatic(),
+        node: node.map(|node| node.0),
         state: state.to_owned(),
         started_ms: operation.started_ms,
         changed_ms: operation.changed_ms,
@@ -204,8 +217,9 @@ pub async fn plan(
     State(handles): State<NodeHandles>,
     InBody(what): InBody<Levelling>,
 ) -> Result<Json<PlanView>, Problem> {
+    let rebalancing = what.rebalancing()?;
     await_news(&handles.cluster).await;
-    Ok(Json(PlanView::new(handles.cluster.planner().plan_rebalance(what.rebalancing()).await)))
+    Ok(Json(PlanView::new(handles.cluster.planner().plan_rebalance(rebalancing).await)))
 }
 
 /// Plans and starts a rebalance
@@ -218,10 +232,35 @@ pub async fn rebalance(
     Extension(caller): Extension<Caller>,
     InBody(what): InBody<Levelling>,
 ) -> Result<Json<Begun>, Problem> {
-    Ok(Json(Begun { operation: handles.cluster.operated_by(&caller)?.rebalance(what.rebalancing()).await? }))
+    let admin = handles.cluster.operated_by(&caller)?;
+    let rebalancing = what.rebalancing()?;
+    await_news(&handles.cluster).await;
+    let before = handles.image();
+    let operation = admin.rebalance(rebalancing).await?;
+
+    let after = handles.image();
+    let started = operation.and_then(|id| after.operations.get(&id));
+    let overridden_pins = started.map(|started| pins_overridden_by(started, &before)).unwrap_or_default();
+    Ok(Json(Begun { operation, overridden_pins }))
 }
 
-/// Moves the replicas of a partition
+/// The pinned partitions to which `operation` gives other nodes or another preferred leader than they have in `before`.
+/// A move that only returns the leadership to the preferred leader overrides no pin.
+fn pins_overridden_by(operation: &Operation, before: &Image) -> Vec<PinView> {
+    let mut pins = Vec::new();
+    for one in &operation.moves {
+        if let Some(partition) = before.any_topic(&one.topic).and_then(|topic| topic.partition(one.index))
+            && before.automation().pins.contains(&partition.group)
+            && partition.nodes() != one.to
+        {
+            pins.push(PinView::new(&one.topic, one.index));
+        }
+    }
+    pins.sort();
+    pins
+}
+
+/// Moves the replicas of a partition, and pins the partition
 #[utoipa::path(post, path = "/v1/topics/{topic}/partitions/{partition}/replicas", tag = "operations",
     params(("topic" = String, Path, description = "The topic's name"), ("partition" = i32, Path, description = "The partition's index, from 0")),
     request_body = Replicas,
@@ -235,7 +274,7 @@ pub async fn move_partition(
 ) -> Result<Json<Begun>, Problem> {
     let operation =
         handles.cluster.operated_by(&caller)?.move_partition(&topic, PartitionIndex(partition), to.nodes).await?;
-    Ok(Json(Begun { operation: Some(operation) }))
+    Ok(Json(Begun { operation: Some(operation), ..Begun::default() }))
 }
 
 /// An image that has the operation, which may have just been started through another node.

@@ -19,9 +19,9 @@ use utoipa_axum::routes;
 use super::guard::{self, Guard};
 use super::problem::Problem;
 use super::{
-    acls, archive, backups, configs, connections, describe, foreign, grants, groups, leaders, listener, management,
-    manifest, migrations, monitor, named_cursors, nats, nodes, operations, queue_cursor, queues, quotas, records,
-    recovery, restores, security, send, status, tokens, topics, topology, transactions, users,
+    acls, archive, automation, backups, configs, connections, describe, foreign, grants, groups, leaders, listener,
+    management, manifest, migrations, monitor, named_cursors, nats, nodes, operations, queue_cursor, queues, quotas,
+    records, recovery, restores, security, send, status, tokens, topics, topology, transactions, users,
 };
 
 type Group = OpenApiRouter<NodeHandles>;
@@ -141,6 +141,8 @@ fn viewing() -> Group {
         .routes(routes!(operations::reassignments))
         .routes(routes!(operations::get))
         .routes(routes!(operations::watch))
+        .routes(routes!(automation::describe_automation))
+        .routes(routes!(automation::list_pins))
 }
 
 fn reading_messages() -> Group {
@@ -205,6 +207,8 @@ fn operating() -> Group {
         .routes(routes!(operations::move_partition))
         .routes(routes!(operations::rebalance))
         .routes(routes!(operations::steer))
+        .routes(routes!(automation::switch_automation))
+        .routes(routes!(automation::change_pins))
 }
 
 fn beginning_copies() -> Group {

@@ -1,10 +1,10 @@
 //! The JSON bodies of the admin API. The command line reads them with the same types, also from older nodes, so a new
 //! field needs a default.
 
-use model::NodeId;
 use model::balance::{Load, Move, Plan, Risk, Stay};
 use model::controller::Topic;
 use model::controller::operations::MoveState;
+use model::{NodeId, PartitionIndex};
 use node_cluster::{Difference, DrainPlan, NodeReport};
 use node_services::monitor::FindingKind;
 use serde::{Deserialize, Serialize};
@@ -184,6 +184,29 @@ pub struct PlanView {
     /// The partitions that should move but cannot.
     pub stays: Vec<StayView>,
     pub nodes: Vec<LoadView>,
+    /// The pinned partitions that the plan moves.
+    #[serde(default)]
+    pub overridden_pins: Vec<PinView>,
+}
+
+/// A pinned partition, which automatic rebalances do not move.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ToSchema)]
+pub struct PinView {
+    pub topic: String,
+    pub partition: i32,
+}
+
+impl PinView {
+    pub fn new(topic: &str, index: PartitionIndex) -> Self {
+        Self { topic: topic.to_owned(), partition: index.0 }
+    }
+}
+
+/// The result of a request to pin or unpin partitions.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct PinsChanged {
+    /// The number of partitions that were not already in the requested state.
+    pub changed: u64,
 }
 
 /// A partition that should move but cannot.
@@ -204,6 +227,17 @@ pub struct LoadView {
     pub leaders_after: usize,
     pub bytes: u64,
     pub bytes_after: u64,
+    /// The bytes per second that are written to the partitions whose preferred leader the node is, as a ten-minute
+    /// average.
+    #[serde(default)]
+    pub traffic: u64,
+    #[serde(default)]
+    pub traffic_after: u64,
+    /// The used percentage of the node's file system; null if unknown.
+    #[serde(default)]
+    pub disk_percent: Option<u8>,
+    #[serde(default)]
+    pub disk_percent_after: Option<u8>,
 }
 
 /// A partition that would lose its quorum.
@@ -224,9 +258,12 @@ pub struct RiskView {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, ToSchema)]
 pub struct OperationView {
     pub id: u64,
-    /// `rebalance`, `move`, `drain` or `decommission`.
+    /// `rebalance`, `repair`, `move`, `drain` or `decommission`.
     pub kind: String,
-    /// The node that is drained or decommissioned, if any.
+    /// Whether the cluster has started this repair or rebalance by itself.
+    #[serde(default)]
+    pub automatic: bool,
+    /// The node that is drained or decommissioned, or whose replicas are rebuilt by a repair.
     pub node: Option<u32>,
     /// `running`, `paused`, `cancelled`, `finished` or `failed`. A failed operation has skipped moves, and its note
     /// says which and why.
@@ -258,10 +295,13 @@ impl OperationView {
 }
 
 /// The operation that a request started.
-#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
 pub struct Begun {
     /// The id of the operation; null in a dry run or if there was nothing to do.
     pub operation: Option<u64>,
+    /// The pinned partitions that a rebalance moves. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overridden_pins: Vec<PinView>,
 }
 
 /// Whether a node can stop.
@@ -353,6 +393,10 @@ impl PlanView {
                 leaders_after: after.leaders,
                 bytes: before.bytes,
                 bytes_after: after.bytes,
+                traffic: before.traffic,
+                traffic_after: after.traffic,
+                disk_percent: before.disk_percent,
+                disk_percent_after: after.disk_percent,
             }
         };
         let stay =
@@ -362,6 +406,7 @@ impl PlanView {
             moves: plan.moves.iter().map(MoveView::planned).collect(),
             stays: plan.stays.iter().map(stay).collect(),
             nodes: plan.after.iter().map(load).collect(),
+            overridden_pins: plan.overridden_pins.iter().map(|(topic, index)| PinView::new(topic, *index)).collect(),
         }
     }
 }

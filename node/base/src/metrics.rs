@@ -2,6 +2,7 @@
 //! Owns names, units and label bounds: a topic label takes at most `TOPICS_LABELLED_MAX` values, then `other`.
 //! Never global, never read for a decision.
 mod archive;
+mod automation;
 mod channels;
 mod compaction;
 mod consumers;
@@ -33,6 +34,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use wire::kafka::BatchHeader;
 
+pub use self::automation::{AutomationGuardLabel, AutomationTaskLabel};
 pub use self::channels::Channels;
 pub use self::compaction::Compaction;
 pub use self::consumers::{ConsumerLabel, ConsumerRow, Consumers};

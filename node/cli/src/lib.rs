@@ -7,6 +7,7 @@
 
 mod acl;
 mod archive;
+mod automation;
 mod backup;
 pub mod cluster;
 mod completion;
@@ -101,12 +102,14 @@ enum Command {
     Cluster(Noun<cluster::Verb>),
     /// Nodes: ls, describe, add, drain, undrain, decommission, recommission, rm
     Node(Noun<node::Verb>),
-    /// Replicas of a partition: describe, move
+    /// Replicas of a partition: describe, move, pin, unpin, pins
     Partition(Noun<partition::Verb>),
     /// Partition leadership: transfer
     Leader(Noun<leader::Verb>),
     /// Balance replicas and leaders across nodes: plan, apply, status
     Rebalance(Noun<rebalance::Verb>),
+    /// Automatic repair and balancing: status, pause, enable
+    Automation(Noun<automation::Verb>),
     /// Long-running operations: ls, describe, watch, pause, resume, cancel
     Operation(Noun<operation::Verb>),
     /// Raft groups of one node: ls, quorum, transfer
@@ -282,6 +285,7 @@ fn run(command: Command, protocols: Protocols) -> anyhow::Result<ExitCode> {
         Command::Partition(noun) => noun.run(partition::run),
         Command::Leader(noun) => noun.run(leader::run),
         Command::Rebalance(noun) => noun.run(rebalance::run),
+        Command::Automation(noun) => noun.run(automation::run),
         Command::Operation(noun) => noun.run(operation::run),
         Command::Raft(noun) => noun.run(raft::run),
         Command::Acl(noun) => noun.run(acl::run),

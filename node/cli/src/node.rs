@@ -115,7 +115,8 @@ async fn take(address: &str, verb: &str, taking: &Taking, format: Format) -> any
         eprintln!("warning: {cost}");
     }
     if !dry_run {
-        return operation::begun(address, &Begun { operation: taken.operation }, *watch, format).await;
+        let begun = Begun { operation: taken.operation, ..Begun::default() };
+        return operation::begun(address, &begun, *watch, format).await;
     }
     print(format, &taken, |taken| match taken.moves.is_empty() {
         true => format!("dry run: {verb} of node {node} is possible\n"),

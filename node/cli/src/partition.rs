@@ -1,19 +1,20 @@
-//! `flotilla partition describe|move`: shows what each replica keeps on disk and why, and moves replicas between nodes.
+//! `flotilla partition describe|move|pin|unpin|pins`: shows what each replica keeps on disk and why, moves replicas
+//! between nodes, and protects placements from automatic rebalances.
 
 use std::process::ExitCode;
 
 use anyhow::bail;
-use clap::Subcommand;
-use node_admin::views::Begun;
+use clap::{Args, Subcommand};
+use node_admin::views::{Begun, PinView, PinsChanged};
 use node_cluster::PartitionReport;
 use node_tools::discover::Nodes;
-use node_tools::output::{Format, print};
+use node_tools::output::{Format, counted, note, print, table};
 use node_tools::{get, operation, post, segment, terminal};
 use serde_json::json;
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Move the replicas of a partition to other nodes
+    /// Move the replicas of a partition to other nodes, and pin the partition
     #[command(after_help = "Examples:\n  flotilla partition move orders 0 --to 4,2,1 --watch")]
     Move {
         /// Topic name
@@ -35,6 +36,24 @@ pub enum Verb {
         /// Partition number [default: all partitions]
         partition: Option<u32>,
     },
+    /// Pin partitions to their present nodes, so that automatic rebalances do not move them
+    #[command(after_help = "Examples:\n  flotilla partition pin orders 0\n  flotilla partition pin orders")]
+    Pin(Selection),
+    /// Let automatic rebalances move pinned partitions again
+    #[command(after_help = "Examples:\n  flotilla partition unpin orders 0\n  flotilla partition unpin orders")]
+    Unpin(Selection),
+    /// List the pinned partitions
+    #[command(after_help = "Examples:\n  flotilla partition pins")]
+    Pins,
+}
+
+/// The arguments that `pin` and `unpin` share.
+#[derive(Debug, Args)]
+pub struct Selection {
+    /// Topic name
+    topic: String,
+    /// Partition number [default: all partitions]
+    partition: Option<u32>,
 }
 
 pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
@@ -43,9 +62,51 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
         Verb::Move { topic, partition, to, watch } => {
             let path = format!("/v1/topics/{}/partitions/{partition}/replicas", segment(&topic));
             let begun: Begun = post(address, &path, &json!({ "nodes": to })).await?.json()?;
+            note_pin(address, &topic, partition).await;
             operation::begun(address, &begun, watch, format).await
         }
+        Verb::Pin(selection) => set_pinned(address, &selection, true, format).await,
+        Verb::Unpin(selection) => set_pinned(address, &selection, false, format).await,
+        Verb::Pins => {
+            print(format, &pins(address).await?, |pins| show_pins(pins))?;
+            Ok(ExitCode::SUCCESS)
+        }
     }
+}
+
+async fn pins(address: &str) -> anyhow::Result<Vec<PinView>> {
+    get(address, "/v1/pins").await?.json()
+}
+
+fn show_pins(pins: &[PinView]) -> String {
+    if pins.is_empty() {
+        return "no partition is pinned\n".to_owned();
+    }
+    let rows: Vec<_> = pins.iter().map(|pin| [pin.topic.clone(), pin.partition.to_string()]).collect();
+    table(["TOPIC", "PARTITION"], &rows)
+}
+
+/// Says that a moved partition is pinned. A cluster has no pins before its upgrade is finalized, and a node of an older
+/// release cannot list them.
+async fn note_pin(address: &str, topic: &str, partition: u32) {
+    let pins = pins(address).await.unwrap_or_default();
+    if pins.iter().any(|pin| pin.topic == topic && u32::try_from(pin.partition) == Ok(partition)) {
+        note(format!(
+            "note: {topic}-{partition} is pinned, so automatic rebalances do not move it. To release the pin, run \
+             `flotilla partition unpin {topic} {partition}`."
+        ));
+    }
+}
+
+async fn set_pinned(address: &str, selection: &Selection, is_pinned: bool, format: Format) -> anyhow::Result<ExitCode> {
+    let request = json!({ "topic": selection.topic, "partition": selection.partition, "pinned": is_pinned });
+    let result: PinsChanged = post(address, "/v1/pins", &request).await?.json()?;
+    let verb = if is_pinned { "pinned" } else { "unpinned" };
+    print(format, &result, |result| match result.changed {
+        0 => "nothing to change\n".to_owned(),
+        changed => format!("{verb} {}\n", counted(changed, "partition")),
+    })?;
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn describe(address: &str, topic: &str, partition: Option<u32>, format: Format) -> anyhow::Result<ExitCode> {

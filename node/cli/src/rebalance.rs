@@ -2,29 +2,29 @@
 
 use std::process::ExitCode;
 
-use clap::Subcommand;
-use node_admin::views::{Begun, LoadView, OperationView, PlanView, StayView};
-use node_tools::output::{Format, bytes, counted, print, table};
-use node_tools::{get, operation, post};
-use serde_json::json;
+use clap::{Args, Subcommand};
+use model::balance::TRAFFIC_GAIN_PERCENT_MIN;
+use node_admin::views::{Begun, LoadView, OperationView, PinView, PlanView, StayView};
+use node_tools::output::{Format, UNKNOWN, bytes, counted, note, print, table};
+use node_tools::{get, operation, post, terminal};
+use serde_json::{Value, json};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
     /// Show the planned moves, the partitions that cannot move and why, and each node's load before and after
-    #[command(after_help = "Examples:\n  flotilla rebalance plan")]
+    #[command(after_help = "Examples:\n  flotilla rebalance plan\n  flotilla rebalance plan --traffic")]
     Plan {
-        /// Balance only the leaders, without copying data
-        #[arg(long)]
-        leaders: bool,
+        #[command(flatten)]
+        goal: Goal,
     },
     /// Compute a new plan and start it
     #[command(after_help = "Examples:
   flotilla rebalance apply --watch
-  flotilla rebalance apply --leaders")]
+  flotilla rebalance apply --leaders
+  flotilla rebalance apply --traffic")]
     Apply {
-        /// Balance only the leaders, without copying data
-        #[arg(long)]
-        leaders: bool,
+        #[command(flatten)]
+        goal: Goal,
         /// Show the plan without starting it
         #[arg(long)]
         dry_run: bool,
@@ -37,17 +37,47 @@ pub enum Verb {
     Status,
 }
 
+/// The options that `plan` and `apply` share.
+#[derive(Debug, Args)]
+pub struct Goal {
+    /// Balance only the leaders, without copying data
+    #[arg(long)]
+    leaders: bool,
+    /// Spread the leaders of busy partitions by their write rate, without copying data
+    #[arg(long, conflicts_with = "leaders")]
+    traffic: bool,
+}
+
+impl Goal {
+    /// Has the field `traffic` only if it is true, because a node of an older release rejects that field.
+    fn request(&self) -> Value {
+        if self.traffic { json!({ "traffic": true }) } else { json!({ "leaders_only": self.leaders }) }
+    }
+
+    /// Lists the pins that a plan overrides, or explains why a plan for the traffic is empty.
+    fn explain(&self, has_moves: bool, overridden_pins: &[PinView]) {
+        if self.traffic && !has_moves {
+            let gain = TRAFFIC_GAIN_PERCENT_MIN;
+            note(format!("note: no change of leaders relieves the busiest node by at least {gain}%"));
+        }
+        if !overridden_pins.is_empty() {
+            let pins: Vec<_> = overridden_pins.iter().map(|pin| format!("{}-{}", pin.topic, pin.partition)).collect();
+            note(format!("note: this rebalance overrides the pins of {}", pins.join(", ")));
+        }
+    }
+}
+
 pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
     match verb {
-        Verb::Plan { leaders } | Verb::Apply { leaders, dry_run: true, .. } => {
-            let asked = json!({ "leaders_only": leaders });
-            let plan: PlanView = post(address, "/v1/rebalance/plan", &asked).await?.json()?;
-            print(format, &plan, show)?;
+        Verb::Plan { goal } | Verb::Apply { goal, dry_run: true, .. } => {
+            let plan: PlanView = post(address, "/v1/rebalance/plan", &goal.request()).await?.json()?;
+            print(format, &plan, show_plan)?;
+            goal.explain(!plan.moves.is_empty(), &plan.overridden_pins);
             Ok(ExitCode::SUCCESS)
         }
-        Verb::Apply { leaders, dry_run: false, watch } => {
-            let asked = json!({ "leaders_only": leaders });
-            let begun: Begun = post(address, "/v1/rebalance", &asked).await?.json()?;
+        Verb::Apply { goal, dry_run: false, watch } => {
+            let begun: Begun = post(address, "/v1/rebalance", &goal.request()).await?.json()?;
+            goal.explain(begun.operation.is_some(), &begun.overridden_pins);
             operation::begun(address, &begun, watch, format).await
         }
         Verb::Status => {
@@ -63,16 +93,21 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
     }
 }
 
-fn show(plan: &PlanView) -> String {
+pub(crate) fn show_plan(plan: &PlanView) -> String {
+    let percent = |percent: Option<u8>| percent.map_or_else(|| UNKNOWN.to_owned(), |percent| format!("{percent}%"));
     let load = |load: &LoadView| {
         [
             load.node.to_string(),
             format!("{} -> {}", load.replicas, load.replicas_after),
             format!("{} -> {}", load.leaders, load.leaders_after),
             format!("{} -> {}", bytes(load.bytes), bytes(load.bytes_after)),
+            format!("{}/s -> {}/s", bytes(load.traffic), bytes(load.traffic_after)),
+            format!("{} -> {}", percent(load.disk_percent), percent(load.disk_percent_after)),
         ]
     };
-    let mut text = table(["NODE", "REPLICAS", "LEADERS", "BYTES"], &plan.nodes.iter().map(load).collect::<Vec<_>>());
+    let rows: Vec<_> = plan.nodes.iter().map(load).collect();
+    let head = ["NODE", "REPLICAS", "LEADERS", "BYTES", "TRAFFIC", "DISK"];
+    let mut text = terminal::table(head, &rows, &["BYTES"]);
     text += &format!("\n{}, {} to copy\n", counted(plan.moves.len() as u64, "move"), bytes(plan.bytes));
     if !plan.moves.is_empty() {
         text += &operation::moves(&plan.moves);
@@ -83,4 +118,22 @@ fn show(plan: &PlanView) -> String {
         text += &table(["STAYS", "WHY"], &plan.stays.iter().map(stay).collect::<Vec<_>>());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_of_an_older_release_gets_no_new_field_and_its_plan_is_shown() {
+        assert_eq!(Goal { leaders: true, traffic: false }.request(), json!({ "leaders_only": true }));
+
+        let load = json!({
+            "node": 1, "replicas": 2, "replicas_after": 2, "leaders": 1, "leaders_after": 1,
+            "bytes": 0, "bytes_after": 0,
+        });
+        let plan = json!({ "bytes": 0, "moves": [], "stays": [], "nodes": [load] });
+        let text = show_plan(&serde_json::from_value(plan).unwrap());
+        assert!(text.contains("? -> ?\n"), "{text}");
+    }
 }

@@ -11,6 +11,7 @@
 //! open transaction that blocks consumers.
 
 mod archive;
+mod automation;
 mod bounds;
 mod consumer;
 mod consumers;
@@ -44,7 +45,7 @@ use parking_lot::Mutex;
 pub use archive::{archive_findings, archive_lines};
 pub use consumer::{ConsumedLog, ConsumerKind, ConsumerStatus};
 pub use consumers::ConsumerList;
-pub use finding::{Backlog, Finding, FindingKind, MigrationNotice, Severity, archive_age};
+pub use finding::{AutomationNotice, Backlog, Finding, FindingKind, MigrationNotice, Severity, archive_age};
 pub use jetstream::{CountedConsumer, JetStreamReport, StreamStatus};
 pub use lag::{Lag, lags_by_member};
 pub use losses::Unprocessed;

@@ -151,7 +151,9 @@ pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<Exi
 }
 
 fn what(operation: &OperationView) -> String {
-    operation.node.map_or_else(|| operation.kind.clone(), |node| format!("{} of node {node}", operation.kind))
+    let automatic = if operation.automatic { "automatic " } else { "" };
+    let node = operation.node.map(|node| format!(" of node {node}")).unwrap_or_default();
+    format!("{automatic}{}{node}", operation.kind)
 }
 
 /// Bytes, state, note, and the partitions that are being copied.
@@ -206,4 +208,23 @@ pub fn moves(moves: &[MoveView]) -> String {
         [format!("{}-{}", one.topic, one.partition), list(&one.from), list(&one.to), bytes(one.bytes), state]
     };
     table(["PARTITION", "FROM", "TO", "BYTES", "STATE"], &moves.iter().map(row).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn automatic_operations_are_marked_and_those_of_older_nodes_are_not() {
+        let mut row = json!({
+            "id": 1, "kind": "rebalance", "state": "running", "started_ms": 0, "changed_ms": 0,
+            "total": 2, "finished": 1, "bytes": 0, "bytes_done": 0, "note": "",
+        });
+        assert_eq!(what(&serde_json::from_value(row.clone()).unwrap()), "rebalance");
+
+        row["kind"] = json!("repair");
+        row["node"] = json!(4);
+        row["automatic"] = json!(true);
+        assert_eq!(what(&serde_json::from_value(row).unwrap()), "automatic repair of node 4");
+    }
 }

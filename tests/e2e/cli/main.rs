@@ -1,6 +1,7 @@
 //! End-to-end tests of the command line: `flotilla dev --plain`, the topic commands, configuration errors.
 
 mod archive;
+mod automation;
 mod bench;
 mod config;
 mod context;

@@ -454,6 +454,19 @@ tests:
         eval_time: 17m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a repair is blocked
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="repair_blocked"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="repair_blocked"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="RepairBlocked", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="RepairBlocked", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: two replicas differ
     interval: 1m
     input_series:

@@ -21,6 +21,7 @@ COMMON_OPTIONS = re.compile(r"(-\w, )?--(help|version|output|bootstrap|vhost)( |
 # `/metrics` lacks a metric with labels until its first event. These are the types and labels of the rare ones.
 RARE_METRICS = {
     "archive_age_seconds": ("gauge", []),
+    "automation_waiting": ("gauge", ["task", "guard"]),
     "connections_failed": ("counter", ["listener"]),
     "connections_refused": ("counter", ["listener"]),
     "consumer_group_lost_records": ("gauge", ["group", "topic"]),

@@ -8,6 +8,7 @@ use prometheus_client::registry::Registry;
 
 use super::ListenerLabel;
 use super::archive::ArchiveAge;
+use super::automation::AutomationGauges;
 use super::migrations::MigrationGauges;
 
 /// Label: one node of one cluster.
@@ -60,6 +61,7 @@ pub struct Health {
     pub limit_used: Family<LimitLabel, Gauge>,
     pub limit_max: Family<LimitLabel, Gauge>,
     pub migrations: MigrationGauges,
+    pub automation: AutomationGauges,
 }
 
 impl Health {
@@ -80,6 +82,7 @@ impl Health {
         registry.register("limit_used", used, self.limit_used.clone());
         registry.register("limit_max", "The value of the limit whose usage is reported", self.limit_max.clone());
         self.migrations.register(registry);
+        self.automation.register(registry);
         registry.register_collector(Box::new(self.archive_age.clone()));
     }
 }

@@ -73,6 +73,8 @@ pub enum Finding {
     FoundersMissing { nodes: u64 },
     /// Some partitions have a replica that is down or out of sync.
     UnderReplicated { partitions: u64 },
+    /// A node has been down for longer than `repair.after.ms`, but a guard prevents the repair of its replicas.
+    RepairBlocked { notice: AutomationNotice },
     /// No archiver responds, or the archive has not been complete and up to date for three intervals. The age is null
     /// if unknown.
     ArchiveStale { age_seconds: Option<u64>, reason: String, advice: String },
@@ -126,6 +128,10 @@ pub enum Finding {
     CopyWaiting { node: u32, reason: String },
     /// A migration is in progress.
     MigrationRunning { notice: MigrationNotice },
+    /// An automatic repair or rebalance is in progress.
+    AutomationRunning { notice: AutomationNotice },
+    /// An automatic repair or rebalance waits, or an operator has paused the automation.
+    AutomationWaiting { notice: AutomationNotice },
     /// A node is drained.
     Drained { node: u32 },
     /// A node is decommissioned but not yet removed.
@@ -143,6 +149,21 @@ pub struct MigrationNotice {
     pub advice: String,
 }
 
+/// A health finding about the automatic repair and balancing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+pub struct AutomationNotice {
+    /// The node whose replicas need a repair; null if the finding is not about a repair.
+    pub node: Option<u32>,
+    /// The id of the automatic operation that is running or paused.
+    pub operation: Option<u64>,
+    /// Why the repair or rebalance waits, as in `/v1/automation`.
+    pub guard: Option<String>,
+    /// The description of the finding.
+    pub message: String,
+    /// What to do or to expect; may be empty.
+    pub advice: String,
+}
+
 /// What findings of one variant share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FindingKind {
@@ -152,7 +173,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 39] = [
+pub(super) const MEASURED: [FindingKind; 40] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("replica_damaged"),
@@ -168,6 +189,7 @@ pub(super) const MEASURED: [FindingKind; 39] = [
     problem("node_unready"),
     problem("founders_missing"),
     warning("under_replicated"),
+    warning("repair_blocked"),
     warning("archive_stale"),
     warning("archive_damaged"),
     warning("archive_at_risk"),
@@ -205,6 +227,10 @@ const fn warning(name: &'static str) -> FindingKind {
     FindingKind { name, severity: Severity::Warning }
 }
 
+const fn note(name: &'static str) -> FindingKind {
+    FindingKind { name, severity: Severity::Note }
+}
+
 /// `12 seconds old`, or `of unknown age`.
 pub fn archive_age(seconds: Option<u64>) -> String {
     match seconds {
@@ -238,6 +264,7 @@ impl Finding {
             Self::NodeUnready { .. } => problem("node_unready"),
             Self::FoundersMissing { .. } => problem("founders_missing"),
             Self::UnderReplicated { .. } => warning("under_replicated"),
+            Self::RepairBlocked { .. } => warning("repair_blocked"),
             Self::ArchiveStale { .. } => warning("archive_stale"),
             Self::ArchiveDamaged { .. } => warning("archive_damaged"),
             Self::ArchiveAtRisk { .. } => warning("archive_at_risk"),
@@ -263,9 +290,11 @@ impl Finding {
             Self::DuplicateNode { .. } => warning("duplicate_node"),
             Self::IssuersDiffer { .. } => warning("issuers_differ"),
             Self::CopyWaiting { .. } => warning("copy_waiting"),
-            Self::MigrationRunning { .. } => FindingKind { name: "migration_running", severity: Severity::Note },
-            Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
-            Self::Leaving { .. } => FindingKind { name: "leaving", severity: Severity::Note },
+            Self::MigrationRunning { .. } => note("migration_running"),
+            Self::AutomationRunning { .. } => note("automation_running"),
+            Self::AutomationWaiting { .. } => note("automation_waiting"),
+            Self::Drained { .. } => note("drained"),
+            Self::Leaving { .. } => note("leaving"),
         }
     }
 
@@ -296,6 +325,9 @@ impl Finding {
             | Self::ClockWrong { node, .. }
             | Self::Drained { node }
             | Self::Leaving { node } => Some(*node),
+            Self::RepairBlocked { notice }
+            | Self::AutomationRunning { notice }
+            | Self::AutomationWaiting { notice } => notice.node,
             _ => None,
         }
     }
@@ -308,10 +340,7 @@ impl Finding {
             Self::Fork { reason } | Self::IssuersDiffer { reason } | Self::CopyWaiting { reason, .. } => reason.clone(),
             Self::ReplicasDiffer { difference } => difference.to_string(),
             Self::ReplicaDamaged { node, reason, .. } => format!("node {node} has a damaged replica of {reason}"),
-            Self::NoMajority { missing } => {
-                let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
-                format!("the controller quorum is lost: {} cannot be reached", missing.join(" and "))
-            }
+            Self::NoMajority { missing } => quorum_lost(missing),
             Self::NoController => "the controller has no leader".to_owned(),
             Self::Leaderless { partitions: count, .. } => format!("{} no leader", partitions(*count)),
             Self::DiskLow { node, .. } => format!("the disk of node {node} is nearly full"),
@@ -368,6 +397,9 @@ impl Finding {
             | Self::MigrationUnattended { notice }
             | Self::MigrationWritesRefused { notice }
             | Self::MigrationRunning { notice } => notice.message.clone(),
+            Self::RepairBlocked { notice }
+            | Self::AutomationRunning { notice }
+            | Self::AutomationWaiting { notice } => notice.message.clone(),
             Self::Drained { node } => format!("node {node} is drained"),
             Self::Leaving { node } => format!("node {node} is decommissioned but not yet removed"),
         }
@@ -396,10 +428,7 @@ impl Finding {
             Self::NodeFailed { fault, .. } | Self::NodeSlow { fault, .. } => fault_advice(*fault),
             Self::LinkCut { .. } => "Check the network between their peer ports, including firewalls and the MTU.",
             Self::SharedAddress { .. } => "Give each node its own address in the `advertise` settings.",
-            Self::CertificateInvalid { .. } => {
-                "Renew the files in `tls.certificate` and `tls.key`. To replace the cluster's built-in CA, run \
-                 `flotilla tls rotate`."
-            }
+            Self::CertificateInvalid { .. } => CERTIFICATE_ADVICE,
             Self::IssuerUnreachable { .. } => "Check the issuer, and the node's `oauth` settings.",
             Self::IssuersDiffer { .. } => "Give all nodes the same `oauth` settings.",
             Self::RecoveryUnfinished => "If `flotilla cluster recover` is not running, repeat the command.",
@@ -440,6 +469,9 @@ impl Finding {
             | Self::MigrationUnattended { notice }
             | Self::MigrationWritesRefused { notice }
             | Self::MigrationRunning { notice } => notice.advice.as_str(),
+            Self::RepairBlocked { notice }
+            | Self::AutomationRunning { notice }
+            | Self::AutomationWaiting { notice } => notice.advice.as_str(),
             Self::Drained { node } => {
                 return format!("To let the node lead partitions again, run `flotilla node undrain {node}`.");
             }
@@ -453,6 +485,9 @@ impl Finding {
 
 const NO_MAJORITY_ADVICE: &str = "Start the unreachable nodes, or fix the network. Until then, most writes fail. If \
                                   the nodes are lost for good, run `flotilla cluster recover`.";
+
+const CERTIFICATE_ADVICE: &str = "Renew the files in `tls.certificate` and `tls.key`. To replace the cluster's \
+                                  built-in CA, run `flotilla tls rotate`.";
 
 const ARCHIVE_DAMAGED_ADVICE: &str = "If the newest recovery point is affected, a new full backup starts \
                                       automatically. Check what else changes objects in the archive location, for \
@@ -471,6 +506,11 @@ fn leaderless_advice(pinning_groups: &[String]) -> String {
         "{advice} Until then, retention waits in topics with several partitions, and disks can fill up, because \
          {groups} `flotilla.pins=true` and no coordinator."
     )
+}
+
+fn quorum_lost(missing: &[u32]) -> String {
+    let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
+    format!("the controller quorum is lost: {} cannot be reached", missing.join(" and "))
 }
 
 fn disk_quota_reached(entity: &str, limit_bytes: u64) -> String {
@@ -568,13 +608,11 @@ impl Backlog {
             Self::LostMessages { .. } => warning("lost_messages"),
             Self::GroupBehind { slowest: Some(_), .. } => warning("group_behind"),
             Self::Unacknowledged { .. } => warning("unacknowledged"),
-            Self::GroupBehind { slowest: None, .. } => FindingKind { name: "group_behind", severity: Severity::Note },
-            Self::Unconsumed { .. } => FindingKind { name: "unconsumed", severity: Severity::Note },
-            Self::ConsumerBehind { members: 0, .. } => {
-                FindingKind { name: "consumer_behind", severity: Severity::Note }
-            }
+            Self::GroupBehind { slowest: None, .. } => note("group_behind"),
+            Self::Unconsumed { .. } => note("unconsumed"),
+            Self::ConsumerBehind { members: 0, .. } => note("consumer_behind"),
             Self::ConsumerBehind { .. } => warning("consumer_behind"),
-            Self::ConsumerPaused { .. } => FindingKind { name: "consumer_paused", severity: Severity::Note },
+            Self::ConsumerPaused { .. } => note("consumer_paused"),
         }
     }
 }

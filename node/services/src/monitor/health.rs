@@ -16,11 +16,12 @@ use node_base::metrics::{FindingLabel, NodeLabel};
 use node_base::peer::clock::ClockFault;
 use node_base::rpc::requests::{Digests, DiskContents, Duplicates, Security, Sizes};
 use node_cluster::repair::damaged_replicas;
-use node_cluster::{NodeFault, NodeReport};
+use node_cluster::{AutomationReport, NodeFault, NodeReport};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Monitor;
 use super::archive::archive_findings;
+use super::automation::{automation_findings, is_automation_paused, show_automation};
 use super::damage::damage_findings;
 use super::disk_quotas::{disk_quota_findings, show_disk_quotas};
 use super::finding::{Finding, MEASURED, Severity};
@@ -43,7 +44,7 @@ impl Monitor {
     }
 
     pub(super) async fn nodes_and_health(&self) -> (Vec<NodeReport>, Vec<Finding>) {
-        let (nodes, mut reported, damaged, low_disks, limits, mut leaderless, migrations, recovery) = tokio::join!(
+        let (nodes, mut reported, damaged, disks, limits, mut leaderless, migrations, recovery, report) = tokio::join!(
             self.cluster.nodes().list_with_state(),
             Box::pin(self.reported_findings()),
             Box::pin(self.damage_of_all_nodes()),
@@ -51,17 +52,18 @@ impl Monitor {
             Box::pin(self.limit_findings()),
             self.leaderless_after_elections(),
             Box::pin(migration_findings(self)),
-            self.unfinished_recovery()
+            self.unfinished_recovery(),
+            Box::pin(self.cluster.automation().report())
         );
         reported.extend(damaged);
-        reported.extend(low_disks);
+        reported.extend(disks);
         reported.extend(limits);
         reported.extend(migrations);
         reported.extend(recovery);
         leaderless.retain(|group| self.is_still_leaderless(*group));
         leaderless.retain(|group| !group.is_partition() || !planted::is(Bug::HealthOmitsLeaderless));
 
-        let findings = self.judge(&nodes, &leaderless, reported);
+        let findings = self.judge(&nodes, &leaderless, reported, &report);
         (nodes, findings)
     }
 
@@ -125,9 +127,13 @@ impl Monitor {
 
     /// Updates the metrics of health and of transactions. It knows only this node's readiness, bounds, certificate and
     /// partitions. It asks only the coordinators of transactions that are open for a minute, and all nodes about the
-    /// archive while that is on.
+    /// archive while that is on, and about their replicas while an automatic repair or rebalance needs a plan.
     pub async fn show_health(&self) {
-        let (long, archive) = tokio::join!(self.show_transactions(), Box::pin(self.archiver.status()));
+        let (long, archive, automation) = tokio::join!(
+            self.show_transactions(),
+            Box::pin(self.archiver.status()),
+            Box::pin(self.cluster.automation().report())
+        );
 
         let health = &self.metrics().health;
         health.info.clear();
@@ -135,6 +141,7 @@ impl Monitor {
         health.ready.set(self.cluster.health().readiness().ready.into());
         health.archive_age.show(archive.age_ms);
         show_disk_quotas(self);
+        show_automation(self, &automation);
 
         let reached = self.queues.delivery().reports().reached_bounds_here();
         let mut reported: Vec<_> = reached.into_iter().map(Finding::of_bound).collect();
@@ -150,7 +157,7 @@ impl Monitor {
         if let Some(reason) = self.cluster.access().certificate_fault() {
             reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });
         }
-        let findings = self.judge(&self.cluster.nodes().list(), &self.leaderless(), reported);
+        let findings = self.judge(&self.cluster.nodes().list(), &self.leaderless(), reported, &automation);
         for kind in MEASURED {
             let count: u64 = findings.iter().filter(|finding| finding.kind() == kind).map(Finding::count).sum();
             let severity = if kind.severity == Severity::Problem { "problem" } else { "warning" };
@@ -178,7 +185,13 @@ impl Monitor {
         groups.chain([GroupId::CONTROLLER]).filter(|group| self.is_leaderless(*group)).collect()
     }
 
-    fn judge(&self, nodes: &[NodeReport], leaderless: &[GroupId], reported: Vec<Finding>) -> Vec<Finding> {
+    fn judge(
+        &self,
+        nodes: &[NodeReport],
+        leaderless: &[GroupId],
+        reported: Vec<Finding>,
+        automation: &AutomationReport,
+    ) -> Vec<Finding> {
         let mut findings = reported;
         findings.extend(disk_quota_findings(self));
         findings.extend(waiting_copies(self.disk_spaces()));
@@ -206,6 +219,8 @@ impl Monitor {
         if self.cluster.access().switches().is_lenient() {
             findings.push(Finding::LenientRules);
         }
+        let of_automation = automation_findings(automation, is_automation_paused(&self.image()), &findings);
+        findings.extend(of_automation);
         findings.sort_by_key(|finding| MEASURED.iter().position(|kind| *kind == finding.kind()).unwrap_or(usize::MAX));
         findings
     }

@@ -15,6 +15,9 @@ impl Finding {
             Self::Leaderless { .. } => "#offline-partitions-have-no-leader",
             Self::DiskLow { .. } => "#a-disk-is-full",
             Self::CopyWaiting { .. } => "#a-copy-waits-for-disk-space",
+            Self::RepairBlocked { .. } | Self::AutomationRunning { .. } | Self::AutomationWaiting { .. } => {
+                "#a-repair-or-rebalance-waits"
+            }
             Self::DiskQuotaReached { .. } | Self::DiskQuotaLow { .. } => "#a-disk-quota-is-reached",
             Self::LimitNear { .. } => "#a-limit-is-nearly-reached",
             Self::NodeDown { .. } => "#a-node-is-down",
