@@ -16,7 +16,7 @@ use crate::named::is_default;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AutomationState {
-    /// The partitions whose nodes an operator has chosen. An automatic rebalance does not move them.
+    /// The partitions that an operator has placed on specific nodes. An automatic rebalance does not move them.
     #[serde(skip_serializing_if = "is_default")]
     pub pins: BTreeSet<GroupId>,
     /// The nodes that the next automatic rebalance must give their share of the replicas: new nodes, and nodes whose
@@ -29,13 +29,13 @@ pub struct AutomationState {
     /// When an operator last cancelled an automatic rebalance.
     #[serde(skip_serializing_if = "is_default")]
     pub rebalance_cancelled_ms: Option<i64>,
-    /// When `flotilla rebalance apply --traffic` changed a partition's preferred leader, by Raft group id.
+    /// For each partition's Raft group, when `flotilla rebalance apply --traffic` last changed its preferred leader.
     #[serde(skip_serializing_if = "is_default")]
     pub traffic_moves_ms: BTreeMap<u32, i64>,
 }
 
 impl AutomationState {
-    /// Whether a partition got a new preferred leader because of its traffic within the last hour.
+    /// Whether a rebalance that evens out write traffic has changed this partition's preferred leader in the last hour.
     pub fn was_moved_for_traffic(&self, group: GroupId, now_ms: i64) -> bool {
         self.traffic_moves_ms.get(&group.0).is_some_and(|moved_ms| (now_ms - moved_ms).abs() < TRAFFIC_HOLD_MS)
     }

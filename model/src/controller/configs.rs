@@ -216,7 +216,7 @@ fn alter_incrementally(image: &mut Image, change: &IncrementalChange, now_ms: i6
     replace_configs(image, &change.resource, configs, now_ms)
 }
 
-/// Applies one set, delete, append or subtract operation to `configs`.
+/// Applies one set, delete, append or subtract operation of IncrementalAlterConfigs to the given set of configs.
 fn apply_config_op(
     image: &Image,
     resource: &ConfigResource,
@@ -251,7 +251,7 @@ fn apply_config_op(
     Ok(())
 }
 
-/// Validates `configs`, and makes them the resource's complete set of configs.
+/// Validates the given configs, and replaces all configs of a topic, node or group with them.
 fn replace_configs(image: &mut Image, resource: &ConfigResource, configs: Configs, now_ms: i64) -> Result<(), Error> {
     let current = image.configs().configs_of(resource)?.clone();
     rules::check_configs(image, resource, &current, &configs)?;

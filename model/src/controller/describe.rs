@@ -97,8 +97,8 @@ impl<'a> EffectiveConfigs<'a> {
         self.settable(keys).map(|key| self.describe_own(key, own(key), source, node, &Configs::new())).collect()
     }
 
-    /// Filters out the configs that need a higher `storage.version` than the cluster has. Some tools write back all
-    /// that DescribeConfigs returns, and such a write would be rejected.
+    /// Filters out the configs that the cluster cannot store until an upgrade raises its `storage.version`. Some tools
+    /// write back all that DescribeConfigs returns, and such a write would be rejected.
     fn settable(self, keys: &'static [Key]) -> impl Iterator<Item = &'static Key> {
         let has_level5 = self.image.settings.has(Level::V5);
         let has_level6 = self.image.settings.has(Level::V6);

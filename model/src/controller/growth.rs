@@ -31,8 +31,7 @@ const FRAME_BYTES: usize = 256;
 /// the partition's three lists `replicas`, `adding` and `removing`.
 const REPLICA_BYTES: usize = 3 * 9;
 
-/// The most bytes that one id or time takes in the JSON that stores the pinned partitions and the other state of
-/// automatic repairs and rebalances.
+/// The most bytes that one id or timestamp takes in the JSON that stores the state of automatic repairs and rebalances.
 const JSON_NUMBER_BYTES: usize = 24;
 
 /// The extra bytes of metadata that a stream needs compared with a queue: its topic's configs, and the entry that marks
@@ -167,7 +166,8 @@ impl MetadataSize<'_> {
     }
 
     fn operation_growth(self, operate: &Operate) -> usize {
-        // Most of these commands can also record that some nodes lack their share of the replicas.
+        // Most commands for rebalances and other operations can also add node ids to the list of nodes that the next
+        // automatic rebalance must give replicas to. Allow room for every node in that list.
         let newcomers = FRAME_BYTES + self.image.nodes.len() * JSON_NUMBER_BYTES;
         match operate {
             Operate::Start { moves, .. }

@@ -105,7 +105,7 @@ pub(super) fn default_replication_of(image: &Image, name: &str) -> usize {
     }
 }
 
-/// Rejects an internal topic, which clients may neither delete nor extend with partitions.
+/// Rejects a request to delete the internal topic `__consumer_offsets`, or to add partitions to it.
 pub(super) fn reject_if_internal(topic: &Topic) -> Result<(), Error> {
     match topic.is_internal() {
         true => Err(Error::new(Code::InvalidTopic, format!("Topic '{}' is internal.", topic.name))),

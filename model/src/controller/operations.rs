@@ -49,7 +49,7 @@ pub struct Operation {
     pub started_ms: i64,
     /// When the operation's state or progress was last updated, in ms since 1970.
     pub changed_ms: i64,
-    /// The partition reassignments that the operation has planned. An operation that has ended keeps only the first
+    /// The partition reassignments that the operation has planned. An operation that has ended keeps only the first few
     /// of them, to save space.
     pub moves: Vec<Move>,
     /// Which of the planned partition moves have finished, as positions in the list `moves`.
@@ -198,8 +198,8 @@ impl Operation {
         (0..).zip(&self.moves).filter(|(place, _)| !self.done.contains(place))
     }
 
-    /// The command with which the cluster cancels this operation by itself. Unlike an operator's cancellation, it does
-    /// not suspend automatic repairs or rebalances for an hour.
+    /// Builds the command with which the cluster itself cancels this rebalance or other operation. Unlike an operator's
+    /// cancellation, it does not suspend automatic repairs or rebalances for an hour.
     pub fn withdrawal(&self, note: String) -> Operate {
         match self.kind.is_automatic() {
             true => Operate::Automate(Named(Automate::Withdraw { id: self.id, note })),

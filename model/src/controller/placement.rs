@@ -107,8 +107,9 @@ impl Loads {
         }
     }
 
-    /// Chooses `replication` nodes for each of `partitions` partitions. Like Kafka's controller, it uses dead nodes
-    /// only if there are too few live ones. Kafka needs one live replica, whereas Raft needs a live majority.
+    /// Chooses the replicas' nodes for a number of new partitions. Like Kafka's controller, it uses dead nodes only if
+    /// there are too few live ones. Unlike Kafka's, it fails unless a majority of each partition's replicas is alive,
+    /// which Raft needs.
     pub(super) fn place(&mut self, partitions: usize, replication: usize) -> Result<Vec<Vec<NodeId>>, Error> {
         let (registered, alive) = (self.nodes.len(), self.nodes.values().filter(|load| !load.dead).count());
         let reject = |why: String| {

@@ -213,8 +213,8 @@ impl Quotas {
     }
 }
 
-/// The three forms in which a quota entry can match the user or client id `name`, the most specific first: by name, as
-/// the default, or by omitting the field.
+/// The three ways in which a quota entry can match a user or a client id, the most specific first: the entry names it,
+/// uses Kafka's `<default>`, or has no user or client id part at all.
 fn choices(name: &str) -> [Option<QuotaName>; 3] {
     [Some(QuotaName::Named(name.to_owned())), Some(QuotaName::Default), None]
 }

@@ -156,7 +156,7 @@ fn distinct(replicas: impl Iterator<Item = ReplicaId>) -> Vec<NodeId> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterReplicas {
     pub changes: Vec<ReplicaChange>,
-    /// Whether the number of replicas may change (KIP-860).
+    /// Whether a reassignment may change a partition's replication factor (KIP-860).
     pub may_change_count: bool,
 }
 
@@ -226,8 +226,8 @@ fn alter_partition(
             }
             let wanted = partition.on(nodes);
 
-            // Only a Kafka client sends a reassignment without a version number. Its choice of nodes is protected from
-            // automatic rebalances, unless the request serves to change the replication factor.
+            // Exclude the partition from automatic rebalances if a Kafka client chose its nodes, unless the replication
+            // factor changes. Only such a client's request lacks the assignment's expected version (`revision`).
             if change.revision.is_none() && count == known {
                 change_automation(image, |state| state.pins.extend([partition.group]));
             }

@@ -32,8 +32,9 @@ pub struct Retired {
 pub struct Retirements {
     /// The most recently removed nodes, oldest first. The list is bounded.
     known: VecDeque<Retired>,
-    /// An upper bound of the incarnation (a node id's count of data directories) of every removed node that no longer
-    /// fits in `known`. Unlisted node ids start above this number, so that no Raft member id is reused.
+    /// Only the most recently removed nodes are remembered individually. This is the highest data directory counter
+    /// among the older ones. That counter is part of a node's Raft member id, so a new node starts above it to get an
+    /// unused id.
     forgotten: u32,
 }
 
@@ -49,7 +50,7 @@ impl Retirements {
         self.known.iter().map(|retired| retired.node)
     }
 
-    /// Whether a node with this id was removed.
+    /// Whether a node with this id is among those that were most recently removed from the cluster.
     pub(super) fn has_node(&self, node: NodeId) -> bool {
         self.known.iter().any(|retired| retired.node == node)
     }

@@ -226,7 +226,7 @@ fn place_topic(image: &Image, new: &NewTopic, loads: &mut Loads) -> Result<Vec<V
     Ok(placed)
 }
 
-/// Creates a partition for each list of nodes in `placed`, each with a newly allocated Raft group id.
+/// Builds new partitions from the nodes that were chosen for their replicas, and gives each a new Raft group id.
 pub(super) fn assign_groups(
     image: &mut Image,
     placed: Vec<Vec<NodeId>>,

@@ -69,8 +69,8 @@ struct Open {
     meter: Arc<ByteMeter>,
     throttle: Throttle,
     user_metrics: UserMetrics,
-    /// The connection's byte totals at the second most recent sampling. Its bytes per second are computed from then
-    /// until the present.
+    /// The connection's byte counters at the earlier of its last two periodic samples. The bytes per second that
+    /// operators see are the average since that sample.
     older: Sample,
     newer: Sample,
     close: oneshot::Sender<String>,

@@ -38,7 +38,7 @@ const ELECTION: Duration = Duration::from_secs(3);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_LEADER: &str = "no leader";
 const CATCHING_UP: &str = "catching up";
-/// Stands in for the id of the first lagging Raft group once all replicas on this node have caught up after its start.
+/// A sentinel that is stored instead of a lagging Raft group's id once all replicas have caught up after startup.
 const CAUGHT_UP: u32 = u32::MAX;
 
 /// What one readiness check remembers for the next: how far this node's replicas have caught up since its start, and

@@ -201,7 +201,7 @@ impl Cluster {
         &self.0.health
     }
 
-    /// Whether this node is ready to serve clients. Programs that run a node call this, so it must stay here.
+    /// Whether this node is ready to serve clients. Programs that embed a node call this method, so do not move it.
     pub fn readiness(&self) -> Readiness {
         self.health().readiness()
     }

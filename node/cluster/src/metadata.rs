@@ -81,7 +81,7 @@ pub struct Metadata {
     /// The unused part of the block of producer ids that the controller has allocated to this node.
     producer_ids: Arc<tokio::sync::Mutex<Range<i64>>>,
     image_size: Arc<Mutex<ImageSize>>,
-    /// When an empty data directory last asked this node, as the controller's leader, to replace that of each node.
+    /// When this node, as the controller's leader, last saw each node ask to rejoin with an empty data directory.
     replacement_requests: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 

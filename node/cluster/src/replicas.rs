@@ -99,8 +99,8 @@ impl LocalReplicas {
         self.base.router.controller().into_iter().chain(partitions.iter().map(|local| local.raft().clone())).collect()
     }
 
-    /// Returns the Raft groups whose replica on this node is still starting: the metadata assigns it to this node, but
-    /// it is neither in `running` nor has failed to open.
+    /// Returns the Raft groups whose replica on this node is still starting: the metadata assigns the replica to this
+    /// node, but it is not running yet and has not failed to open.
     pub fn opening(&self, image: &Image, running: &[raft::Group]) -> BTreeSet<GroupId> {
         let running: BTreeSet<GroupId> = running.iter().map(raft::Group::id).collect();
         let placed = image.groups_of_node(self.base.node_id()).map(|(_, _, partition)| partition.group);

@@ -18,26 +18,26 @@ use crate::controller::{Code, Error, Image};
 use crate::ids::{GroupId, NodeId};
 use crate::limits::TRAFFIC_HOLD_MS;
 
-/// A command of the automatic repair and balancing. Each `token` lets the controller recognize a retry.
+/// A controller command for automatic repairs and rebalances. Its `token`, if any, lets the controller detect a retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Automate {
-    /// Starts to rebuild the replicas of a node that stays down.
+    /// Starts to replace the replicas of a node that stays down with new replicas on other nodes.
     Repair { token: u64, node: NodeId, moves: Vec<Move> },
-    /// Starts to give new nodes their share of the replicas. Without moves, only records that they need nothing.
+    /// Starts to move replicas to new nodes. If no moves are planned, only records that these nodes need no rebalance.
     Rebalance { token: u64, newcomers: BTreeSet<NodeId>, moves: Vec<Move> },
     /// Cancels an automatic repair or rebalance, and allows the next one to start at once.
     Withdraw { id: u64, note: String },
-    /// Ends the hour for which an operator's cancellation suspends automatic repairs or rebalances.
+    /// Allows automatic repairs and rebalances again, ending the one-hour pause after an operator has cancelled one.
     LiftHolds,
     /// Protects partitions from automatic rebalances.
     Pin(BTreeSet<GroupId>),
-    /// Lets automatic rebalances move pinned partitions again.
+    /// Lets automatic rebalances move these partitions again, after an operator had pinned them to their nodes.
     Unpin(BTreeSet<GroupId>),
     /// Starts a manual rebalance that changes the preferred leaders of busy partitions.
     SpreadTraffic { token: u64, moves: Vec<Move> },
 }
 
-/// Returns the id of the operation that the command has started or ended, or 0 if there is none.
+/// Applies a command for automatic repairs or rebalances. Returns the id of the operation it started or ended, or 0.
 pub(super) fn apply(image: &mut Image, command: Automate, now_ms: i64) -> Result<u64, Error> {
     match command {
         Automate::Repair { token, node, moves } => {
@@ -80,7 +80,7 @@ pub(super) fn apply(image: &mut Image, command: Automate, now_ms: i64) -> Result
 }
 
 fn start(image: &mut Image, token: u64, kind: OperationKind, moves: Vec<Move>, now_ms: i64) -> Result<u64, Error> {
-    // After a failover, the commands of two leaders of the controller can both be committed.
+    // Reject a second automatic operation: after a failover, both the old and the new leader may have proposed one.
     let other = image.open_operations().find(|other| other.kind.is_automatic() && other.token != token);
     if let Some(other) = other.filter(|_| kind.is_automatic()) {
         return Err(Error::new(Code::InvalidRequest, format!("the automatic operation {} is in progress", other.id)));
@@ -99,8 +99,8 @@ pub(super) fn hold_after_cancel(image: &mut Image, id: u64, now_ms: i64) {
     }
 }
 
-/// If `id` is an automatic rebalance, marks the target nodes of its abandoned moves as still lacking their share of the
-/// replicas. `is_abandoned` selects these moves among the unfinished ones, by their position in the plan.
+/// When an automatic rebalance abandons partition moves, records that their target nodes still need a rebalance.
+/// `is_abandoned` selects these moves among the unfinished ones, by their position in the plan.
 pub(super) fn keep_newcomers(image: &mut Image, id: u64, is_abandoned: impl Fn(u32) -> bool) {
     let rebalance = image.open_operations().find(|one| one.id == id && one.kind == OperationKind::AutomaticRebalance);
     let abandoned = rebalance.into_iter().flat_map(|rebalance| rebalance.left());

@@ -66,9 +66,9 @@ impl TargetState {
 pub enum Directive {
     #[default]
     Proceed,
-    /// The moves wait, and this text tells the operator why.
+    /// The partition moves of an automatic repair or rebalance must not start yet. The text tells the operator why.
     Wait(String),
-    /// The moves are removed from the plan, for example because the node that a repair replaces has returned.
+    /// Partition moves that have not started are dropped, for example because the dead node of a repair has returned.
     Drop,
 }
 
@@ -107,8 +107,8 @@ pub struct Scheduler<'a> {
 }
 
 impl<'a> Scheduler<'a> {
-    /// Creates a scheduler. `state_of` reports the health of a node, and the scheduler finds the decommissioned nodes
-    /// in `image`.
+    /// Creates the scheduler that decides which partition moves start next. The callback `state_of` reports the health
+    /// of a node, and the cluster's metadata says which nodes are decommissioned.
     pub fn new(image: &'a Image, state_of: impl Fn(NodeId) -> TargetState) -> Self {
         let mut targets = BTreeMap::new();
         for node in image.nodes.keys().copied() {
@@ -200,8 +200,8 @@ impl<'a> Scheduler<'a> {
         others.flat_map(|other| other.left()).map(|(_, one)| (one.topic.as_str(), one.index)).collect()
     }
 
-    /// Whether an automatic operation must give up a move that has not started, because the operation is not needed any
-    /// more, or because an operator has pinned the partition since the rebalance was planned.
+    /// Whether an automatic repair or rebalance must drop a partition move that has not started: either the work is not
+    /// needed any more, or an operator has since excluded the partition from automatic rebalances.
     fn is_dropped(&self, operation: &Operation, one: &Move) -> bool {
         let partition = self.image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index));
         let is_pinned = partition.is_some_and(|partition| self.image.automation().pins.contains(&partition.group));
@@ -286,7 +286,7 @@ fn copying(image: &Image, is_automatic: bool) -> Vec<&Move> {
     left.map(|(_, one)| one).filter(|one| image.move_state(one) == MoveState::Copying).collect()
 }
 
-/// Whether the limits on automatic copies allow the move `next` to start beside the moves that are `running`.
+/// Whether an automatic repair or rebalance may start another partition move, given the limits on concurrent copies.
 fn may_join(running: &[&Move], next: &Move) -> bool {
     let incoming = |node: NodeId| running.iter().filter(|one| one.targets().any(|target| target == node)).count();
     let is_within_limits =

@@ -13,7 +13,7 @@ impl Image {
         &self.settings.sections.quotas
     }
 
-    /// Whether `change` raises or removes the `max-queues` of a virtual host.
+    /// Whether a quota change raises or removes a virtual host's limit on its number of queues (`max-queues`).
     pub fn allows_more_queues(&self, change: &QuotaChange) -> bool {
         let Some(before) = self.quotas().get(&change.entity, QuotaKey::MaxQueues) else { return false };
         change.values.get(&QuotaKey::MaxQueues).is_some_and(|after| after.is_none_or(|after| after > before))

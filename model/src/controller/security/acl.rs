@@ -23,11 +23,11 @@ pub const USER_TYPE: &str = "User:";
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Acl {
     pub kind: Kind,
-    /// Whether `name` is a prefix of resource names (Kafka's PREFIXED pattern type).
+    /// Whether the ACL covers every resource whose name starts with the ACL's name (Kafka's PREFIXED pattern type).
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_prefix: bool,
     pub name: String,
-    /// The principal, such as `User:ann`.
+    /// The user that the ACL applies to, as a Kafka principal such as `User:ann`.
     pub principal: String,
     /// The IP address that the client must connect from for the ACL to match, or `*` for any address.
     pub host: String,
@@ -124,7 +124,7 @@ pub(super) fn deciding<'a>(
     allow
 }
 
-/// Finds the ACLs of `user` by binary search. `placed` holds the ACLs of one resource, sorted by principal.
+/// Finds the ACLs that name a user, by binary search in one resource's ACLs, which must be sorted by principal.
 fn of_user<'a>(placed: &'a [Arc<Acl>], user: &str) -> impl Iterator<Item = &'a Arc<Acl>> {
     let order = move |acl: &Acl| acl.principal.bytes().cmp(USER_TYPE.bytes().chain(user.bytes()));
     placed[placed.partition_point(|acl| order(acl).is_lt())..].iter().take_while(move |acl| order(acl).is_eq())
@@ -133,8 +133,8 @@ fn of_user<'a>(placed: &'a [Arc<Acl>], user: &str) -> impl Iterator<Item = &'a A
 /// Finds an ACL that lets the user write to at least one topic or stream.
 pub(super) fn writing_any<'a>(acls: &'a [Arc<Acl>], asker: Asker<'_>) -> Option<&'a Arc<Acl>> {
     let writing = acls.iter().filter(|acl| acl.kind == Kind::Topic && acl.applies(asker, Operation::Write));
-    // For a prefix ACL, check a made-up topic name: the prefix and a NUL byte. Only wildcard and prefix denies can
-    // match that name, so a deny for one topic does not hide the other topics with the prefix.
+    // To test whether a prefix ACL lets the user write to any topic, check a made-up name: the prefix and a NUL byte.
+    // Only wildcard and prefix denies can match that name, so a deny for a single topic does not affect the result.
     let names = writing.map(|acl| if acl.is_prefix { format!("{}\0", acl.name) } else { acl.name.clone() });
     let of_topics = names.filter_map(|name| deciding(acls, asker, Operation::Write, Kind::Topic, &name));
     let vhosts = acls.iter().filter(|acl| acl.kind == Kind::Vhost);

@@ -51,7 +51,7 @@ impl Rules {
         self.grants.get(found.ok()?)
     }
 
-    /// As in Kafka, adding an ACL that exists succeeds.
+    /// Adds an ACL. As in Kafka, adding an ACL that exists succeeds.
     pub(super) fn add_acl(&mut self, acl: Acl) -> Result<(), Error> {
         acl.check()?;
         self.insert_acl(acl)

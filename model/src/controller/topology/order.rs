@@ -36,7 +36,7 @@ impl QueueSpec {
 }
 
 impl Queue {
-    /// Checks that a repeated declaration asks for the same `x-ordered-by` as the queue has.
+    /// Checks that redeclaring a queue does not change `x-ordered-by`, its argument for per-key message ordering.
     ///
     /// # Errors
     /// The declaration asks for a different order.

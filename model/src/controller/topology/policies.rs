@@ -199,7 +199,8 @@ impl Arguments {
             single_active_consumer: own.single_active_consumer,
             queue_type: own.queue_type,
             delivery_limit: match (own.delivery_limit, policy.delivery_limit) {
-                // A negative `delivery-limit` means unlimited, so prefer the other value, which is the larger number.
+                // Both the queue and its policy set a delivery limit, and the stricter one wins. A negative limit means
+                // unlimited, so here the stricter one is the larger number.
                 (Some(one), Some(other)) if one < 0 || other < 0 => Some(one.max(other)),
                 (one, other) => lower(one, other),
             },

@@ -63,8 +63,8 @@ impl SubjectStream {
             if !subject::is_valid(pattern) || pattern.split('.').any(|word| word == "#") {
                 return Err(format!("invalid subject \"{pattern}\""));
             }
-            // Allow a pattern such as `*.created`, although it would also match a system subject such as
-            // `$SYS.created`.
+            // Let a stream store a subject pattern such as `*.created`, although the pattern also matches system
+            // subjects such as `$SYS.created`, which streams otherwise may not overlap.
             let is_narrow = pattern.starts_with("*.") && !subject::has_wildcard(&pattern[2..]);
             let reserved = NOT_STORED.into_iter().filter(|_| !is_narrow);
             let mut others = subjects[..place].iter().map(String::as_str).chain(reserved);

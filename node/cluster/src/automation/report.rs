@@ -114,7 +114,7 @@ impl AutomationReport {
         self.advice = format!("`flotilla operation describe {id}` lists its moves.");
     }
 
-    /// Fills in the task and its nodes, and returns its name for the message.
+    /// Adds the pending repair or rebalance and its nodes to the report. Returns a phrase that names it for operators.
     fn describe_task(&mut self, task: &Task) -> String {
         match task {
             Task::Repair(node) => {

@@ -25,8 +25,8 @@ const REQUESTS_IN_FLIGHT: usize = 512;
 /// For each node, the running nodes that it cannot reach.
 pub(crate) type CutLinks = BTreeMap<NodeId, Vec<NodeId>>;
 
-/// Returns the largest subset of `nodes` that could form a Raft group despite the broken links in `cuts`. One node, the
-/// leader, must reach all the others; followers need no links to each other.
+/// Returns the largest subset of the given nodes that could form a Raft group despite broken network links. One node,
+/// the leader, must reach all the others; followers need no links to each other.
 pub(crate) fn connected(nodes: &BTreeSet<NodeId>, cuts: &CutLinks) -> BTreeSet<NodeId> {
     let reached_by = |leader: &NodeId| -> BTreeSet<NodeId> {
         nodes.iter().copied().filter(|node| cuts.get(leader).is_none_or(|cut| !cut.contains(node))).collect()

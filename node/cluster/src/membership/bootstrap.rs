@@ -131,8 +131,8 @@ impl Bootstrap {
         }
     }
 
-    /// Call this once the node has started. Until then it cannot reach the controller, and rejects the requests of
-    /// other nodes to join the cluster.
+    /// Lets this node admit other nodes to the cluster. Call it once this node has started: until then it cannot reach
+    /// the controller, and rejects their requests to join.
     pub fn attach(&self, cluster: Cluster) {
         let _attached_once = self.cluster.set(cluster);
     }

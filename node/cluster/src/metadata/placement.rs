@@ -34,7 +34,7 @@ pub(super) fn avoid_failed_nodes(mut command: Command, image: &Image, router: &R
 }
 
 /// Marks the nodes whose disk is more than 85% full as dead in a command that creates partitions, so that they get no
-/// new replicas. Does so only if the other nodes suffice for all replicas, in as many racks.
+/// new replicas. Does so only if the other nodes can hold all replicas, without using fewer racks.
 pub(super) fn avoid_full_disks(mut command: Command, image: &Image, disks: &BTreeMap<NodeId, DiskSpace>) -> Command {
     let Command::Place { terms, what } = &mut command else { return command };
     let Some(replicas) = replicas_to_place(what, image) else { return command };
@@ -48,7 +48,7 @@ pub(super) fn avoid_full_disks(mut command: Command, image: &Image, disks: &BTre
         return command;
     }
 
-    // A rack that has only full nodes keeps the emptiest of them, if the partitions need that rack.
+    // If avoiding nearly full nodes would leave the replicas too few racks, allow the emptiest node of a missing rack.
     let layout = RackLayout::new(image.nodes.values().map(|node| (node.id, node.rack.as_deref())));
     full.sort_by_key(used_percent);
     for node in full {
@@ -61,8 +61,8 @@ pub(super) fn avoid_full_disks(mut command: Command, image: &Image, disks: &BTre
     command
 }
 
-/// The highest replication factor among the partitions that the controller places for a command. `None` if it places
-/// none, or if the client has chosen nodes, which must not be rejected as dead.
+/// The highest replication factor among the new partitions of a command. `None` if it creates none, or if the client
+/// chose their nodes: marking a nearly full node as dead could then get that choice rejected.
 fn replicas_to_place(what: &Placing, image: &Image) -> Option<usize> {
     let default = image.default_replication().max(image.shard_replication().min(image.nodes.len()));
     let factors: Option<Vec<usize>> = match what {

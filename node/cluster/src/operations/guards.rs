@@ -7,7 +7,7 @@ use model::automation::Guard;
 use model::balance::Why;
 use node_base::config::units::rounded_duration;
 
-/// The name of a guard in the admin API and in metrics, such as `mass_failure`.
+/// Names the reason why an automatic repair or rebalance waits, such as `mass_failure`, for the admin API and metrics.
 pub(crate) fn name(guard: &Guard) -> &'static str {
     match guard {
         Guard::NotFinalized => "not_finalized",
@@ -27,8 +27,8 @@ pub(crate) fn name(guard: &Guard) -> &'static str {
     }
 }
 
-/// Completes the sentence "The repair waits because …". Contains no time that changes, because an operation stores the
-/// text in the controller whenever it differs.
+/// Says why an automatic repair or rebalance waits, as the end of the sentence "The repair waits because …". The text
+/// has no countdown, because every change of it is a write to the controller's Raft log.
 pub(crate) fn reason(guard: &Guard) -> String {
     match guard {
         Guard::NotFinalized => "the upgrade is not finalized".to_owned(),
@@ -60,7 +60,7 @@ pub(crate) fn reason(guard: &Guard) -> String {
     }
 }
 
-/// How long the guard lasts, if only time must pass.
+/// How much longer an automatic repair or rebalance must wait, or `None` if it waits for something other than a timer.
 pub(crate) fn remaining(guard: &Guard) -> Option<Duration> {
     match guard {
         Guard::Cancelled(time) | Guard::Delay(time) | Guard::ControllerInterrupted(time) => Some(*time),
@@ -68,7 +68,7 @@ pub(crate) fn remaining(guard: &Guard) -> Option<Duration> {
     }
 }
 
-/// What the operator can do, in sentences. `registered` is the number of nodes in the cluster.
+/// Advises the operator on a waiting automatic repair or rebalance. `registered` is the cluster's number of nodes.
 pub(crate) fn advice(guard: &Guard, registered: usize) -> String {
     let advice = match guard {
         Guard::NotFinalized => "Run `flotilla cluster features finalize`, and then `flotilla automation enable`.",
@@ -106,7 +106,7 @@ pub(crate) fn advice(guard: &Guard, registered: usize) -> String {
     advice.to_owned()
 }
 
-/// For example, `node 4` or `nodes 4, 5`.
+/// Formats node ids for a message, such as `node 4` or `nodes 4, 5`.
 pub(crate) fn nodes(nodes: impl Iterator<Item = NodeId>) -> String {
     let ids: Vec<String> = nodes.map(|node| node.to_string()).collect();
     format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))

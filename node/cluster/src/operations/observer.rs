@@ -18,13 +18,14 @@ use tokio::time::Instant;
 
 use crate::Metadata;
 
-/// The longest time without a leader of the controller that counts as an ordinary election. A pause of this process
-/// counts as such a time too, because nothing is observed meanwhile.
+/// If the controller has no leader for this long, or this process is paused for this long, the delay before an
+/// automatic repair starts again from zero. A shorter gap counts as an ordinary election.
 const ELECTION_TIME: Duration = Duration::from_secs(5);
-/// How long a lost node counts as heard after its replacement has asked to join. The replacement asks once a second.
+/// For how long a dead node's replicas are not rebuilt elsewhere after a process with an empty disk has asked to take
+/// its place. Such a process asks once a second.
 const JOIN_REQUEST_TIME: Duration = Duration::from_secs(5);
 
-/// Since when one process of a node has been free of faults.
+/// Since when a node has been working, and since when it has been fully healthy. Both times reset when it restarts.
 #[derive(Clone, Copy, Default)]
 struct Streak {
     /// The random id of the node's process, which reveals a restart.
@@ -33,7 +34,7 @@ struct Streak {
     healthy_since: Option<Instant>,
 }
 
-/// A time in which the controller has had a leader, apart from ordinary elections.
+/// A period during which the controller has always had a leader, apart from short gaps for elections.
 #[derive(Clone, Copy)]
 struct LedPeriod {
     began: Instant,
@@ -59,7 +60,7 @@ impl Observer {
         Self { base, metadata, history: Arc::default() }
     }
 
-    /// Describes the present state of the nodes in `image`, and adds it to the history. Call it at least once a second.
+    /// Updates and returns for how long each node has been down or healthy. Call it at least once a second.
     pub(crate) fn observe(&self, image: &Image) -> Observation {
         let now = Instant::now();
         let mut history = self.history.lock();
@@ -92,7 +93,7 @@ impl Observer {
         }
     }
 
-    /// A few missed heartbeats do not end a node's time without faults, because a busy node often misses some.
+    /// How long a node has been down or healthy. A few missed heartbeats do not count, as busy nodes often miss some.
     fn presence(&self, node: NodeId, streak: &mut Streak) -> Presence {
         let router = &self.base.router;
         let boot = router.heard_last(node);

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
-/// The samples that are kept of each partition. They span the ten minutes of the average.
+/// How many samples of a partition's written bytes are kept. At one per minute, they give a ten-minute average.
 const SAMPLES: usize = 11;
 
 struct Sample {
@@ -33,7 +33,7 @@ impl TrafficMeter {
         Self { base, samples: Arc::default() }
     }
 
-    /// Takes the samples that are due. Call it once a second, so that a new partition is measured from its start.
+    /// Samples each local partition's written bytes once a minute. Call it every second, to catch new partitions early.
     pub(crate) fn sample(&self) {
         let mut samples = self.samples.lock();
         let mut previous = std::mem::take(&mut *samples);
@@ -59,7 +59,7 @@ impl TrafficMeter {
         led.filter_map(|local| Some((local.group(), self.bytes_per_second(local)?))).collect()
     }
 
-    /// `None` until the partition's replica on this node has been sampled.
+    /// A partition's average write rate in bytes per second, or `None` until its replica on this node has been sampled.
     pub(crate) fn bytes_per_second(&self, local: &LocalPartition) -> Option<u64> {
         let written_bytes = written_bytes(local)?;
         let samples = self.samples.lock();
@@ -73,7 +73,7 @@ fn is_voter(local: &LocalPartition) -> bool {
     local.raft().status_now().voters.contains(&local.raft().replica())
 }
 
-/// `None` for a partition of `__consumer_offsets`, which stores no records.
+/// The total bytes ever written to a partition's log. `None` for `__consumer_offsets`, which stores no records.
 fn written_bytes(local: &LocalPartition) -> Option<u64> {
     local.raft().partition(|machine| machine.state().log_bytes)
 }

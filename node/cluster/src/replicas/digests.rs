@@ -218,7 +218,7 @@ impl Digests {
         NodeDigests { replicas, damaged: damaged_replicas(&self.base) }
     }
 
-    /// The last index in the log of a group, once a quorum has confirmed that this node leads it.
+    /// The last index in a Raft group's log, returned only after a quorum has confirmed that this node is the leader.
     #[doc(hidden)]
     pub async fn last_index_here(&self, group: GroupId) -> Result<u64, RemoteError> {
         let raft = self.replicas.raft(group)?;

@@ -110,7 +110,7 @@ impl Repairer {
         }
     }
 
-    /// Returns those of `groups` whose local replica can safely be discarded and rebuilt from the other replicas.
+    /// Selects the Raft groups whose damaged replica on this node can safely be discarded and rebuilt from the others.
     async fn replaceable(&self, image: &Image, groups: Vec<GroupId>) -> Vec<GroupId> {
         let mut partitions: Vec<&Partition> = groups.into_iter().filter_map(|group| image.placed(group)).collect();
         partitions.retain(|partition| {

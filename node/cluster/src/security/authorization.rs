@@ -82,8 +82,9 @@ impl ClusterSecurity {
         };
         let (permission, verdict) = (&permissions[place], judge(&permissions[place]));
 
-        // The permissions at the end of the list, such as a topic ACL for AMQP access to a Redis stream, are enforced
-        // only after an operator has made authorization strict. Until then, a request that lacks only those is allowed.
+        // Some permissions, such as a topic ACL for AMQP access to a Redis stream, are enforced only after an operator
+        // has turned on strict authorization. They come last in the list, so until then the request is allowed if the
+        // first missing permission is one of them.
         let is_lenient = self.access.switches().is_lenient() || image.require(Level::V5).is_err();
         let allowed = is_lenient && place >= usual;
         let why = if allowed {

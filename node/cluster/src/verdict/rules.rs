@@ -14,12 +14,12 @@ use super::survey::Survey;
 /// this node restarts.
 const NETWORK: Hysteresis = Hysteresis { begin_rounds: 8, end_rounds: 2 };
 const HUNG_DISK: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 4 };
-/// A slow node looks healthy as soon as it has given up its leaderships. It must therefore stay fast for 20 seconds
-/// before it may lead again, or the leaderships would move back and forth.
+/// A slow node transfers its leaderships, and without that load it looks healthy at once. It must therefore stay fast
+/// for 20 seconds before it may lead again, or the leaderships would move back and forth.
 const SLOWNESS: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 40 };
 const OUTAGE: Hysteresis = Hysteresis { begin_rounds: 3, end_rounds: 2 };
-/// When shared storage stalls, the nodes notice at different times. A node with a hung disk therefore waits longer
-/// before it sends its clients elsewhere, unless it knows that most other nodes have fast disks.
+/// A node with a hung disk waits longer before it disconnects its clients, unless it knows that most other nodes have
+/// fast disks. The cause may be shared storage that stalls for all nodes, some of which have not noticed yet.
 const OUTAGE_AMONG_SLOW_NODES: Hysteresis = Hysteresis { begin_rounds: 15, ..OUTAGE };
 /// For how many health checks (two per second) a node that reaches no majority of the nodes keeps its clients. After
 /// that it may disconnect them, although it cannot know whether a healthier node exists.

@@ -140,8 +140,8 @@ impl QueueHistory {
             match self.delivery.consumers().cursors_of(&Permit::node(StreamHandle::from_queue(Arc::clone(queue)))).await
             {
                 Ok(cursors) if !cursors.is_empty() => return Err(NotTrimmed::Shared("the queue has named cursors")),
-                // The error `Level` means that the cluster's storage format (`storage.version`) is too old for Redis
-                // consumer groups and the like, so no such group can be reading the queue.
+                // If the cluster's storage format (`storage.version`) is too old for Redis consumer groups and the
+                // like, no such group can be reading the queue, so ignore that error.
                 Ok(_) | Err(StreamError::Level(_)) => {}
                 Err(_) => return Err(NotTrimmed::GroupsUnknown),
             }

@@ -49,8 +49,8 @@ pub struct PublishRequest {
     pub exchange: ShortStr,
     pub routing_key: ShortStr,
     pub properties: RawProperties,
-    /// The body may be left empty if `body_bytes` exceeds [`BODY_BYTES_MAX`], so that a protocol need not buffer a
-    /// message that will be rejected.
+    /// The message body. It may be left empty if its announced size exceeds the limit, so that a protocol need not
+    /// buffer a message that will be rejected.
     pub body: Bytes,
     pub body_bytes: u64,
     /// The address at which the publisher receives replies through RabbitMQ's direct reply-to, if it uses that feature.
@@ -175,8 +175,8 @@ impl Queues {
         let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;
         check_copies(&properties)?;
 
-        // `new_deaths` counts the entries that this cluster adds to the dead-letter header `x-death`, to tell them from
-        // entries that the publisher supplied. It is `None` if the publisher sent no such header.
+        // If the publisher supplied the dead-letter header `x-death`, start counting the entries that this cluster adds
+        // to it, so that they can be told apart from the publisher's entries.
         let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
         let blind_keys = keys_in(&properties, "BCC");
         let mut content = Content {

@@ -205,9 +205,9 @@ impl QueueTopology {
 
         let new = NewQueue { name: name.clone(), spec: spec.clone(), topic, server_named };
         // To save a round trip, ask an existing queue for its message count while the controller handles the
-        // declaration. For an expiring or auto-delete queue, wait for the controller instead. That queue's request also
-        // postpones its deletion, which must happen only if the declaration is accepted, and the queue could expire in
-        // the meantime.
+        // declaration. For an expiring or auto-delete queue, ask only afterward. There the request also postpones the
+        // queue's deletion, which must happen only if the declaration is accepted, and the queue could expire while the
+        // controller decides.
         let known = self.queue(vhost, &name).filter(|known| wants_counts && !self.is_deleted_when_unused(known));
         let gateway = self.delivery.queues();
         let counting = OptionFuture::from(known.as_ref().map(|known| gateway.counts(known)));

@@ -44,7 +44,8 @@ impl Bootstrap {
                 return Ok(roster);
             }
             let round = match self.round().await {
-                // The error does not matter: meanwhile, another node has created a cluster with this node as a member.
+                // This node's attempt to join or create a cluster failed, but another node has meanwhile created a
+                // cluster that includes this node. Ignore the error.
                 Err(_) if self.state.lock().roster.is_some() => continue,
                 round => round?,
             };
