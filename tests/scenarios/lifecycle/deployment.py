@@ -20,7 +20,7 @@ class Deployment(SecureCluster):
 
     retention_s = 86_400
 
-    def __init__(self) -> None:
+    def __init__(self, founders: int = 1) -> None:
         zones = Zones(ROUND_TRIP_MS, HOSTS)
         assert zones.round_trip_ms() >= ROUND_TRIP_MS
         self.hosts = dict(enumerate(zones.hosts, 1))
@@ -28,20 +28,25 @@ class Deployment(SecureCluster):
         self.disks: dict[int, Path] = {}
 
         self.directory = new_path("prod")
-        cli("init", "--hosts", self.hosts[1], "--out", self.directory)
-        self.start_empty(1)
+        cli("init", "--hosts", ",".join(zones.hosts[:founders]), "--out", self.directory)
+        self.start_empty(*range(1, founders + 1))
         self.prepare_tls()
 
     def config(self, node: int) -> Path:
         return self.directory / f"node{node}.toml"
 
-    def start_empty(self, node: int) -> None:
+    def start(self, node: int) -> None:
+        """Starts a node with an empty data directory, and does not wait for it."""
         self.disks[node] = new_path(f"disk{node}")
         self.servers[node] = Process(f"node{node}", [
             "ip", "netns", "exec", self.hosts[node], BINARY, "server", "--config", self.config(node),
             "--data", self.disks[node], "--nodes-on-machine=5", *(f"--set={setting}" for setting in SETTINGS),
         ])
         self.update_addresses()
+
+    def start_empty(self, *nodes: int) -> None:
+        for node in nodes:
+            self.start(node)
         self.await_health()
 
     def destroy(self, node: int) -> None:
