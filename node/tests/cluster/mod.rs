@@ -2,6 +2,7 @@
 //! Covers what a cluster must do for every protocol: form, agree, survive faults, admit and reject nodes.
 mod admin;
 mod automation_api;
+mod automation;
 mod backup;
 mod backup_increments;
 mod clocks;

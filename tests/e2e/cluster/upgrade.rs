@@ -6,6 +6,8 @@
 //! and permissions, and serves all four protocols. Lower levels have no users, so those clusters are secured after the
 //! upgrade, as docs/enable-security.md describes.
 
+mod automation;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
