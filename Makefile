@@ -151,8 +151,9 @@ bench-headlines: $(if $(BINARY),,build)
 	@FLOTILLA_BINARY=$(abspath $(PACKED)) tests/bench/peers/headlines $(ARGS)
 
 # How long clients stall after network, disk and CPU faults, beside RabbitMQ and NATS. Needs root. ARGS=--help lists the options.
+# ARGS='--faults automation' measures only the automatic repair and balancing, which needs no other broker.
 bench-faults: $(if $(BINARY),,build)
-	@deploy/bootstrap faults
+	@deploy/bootstrap $(if $(findstring --faults automation --,$(strip $(ARGS)) --),automation,faults)
 	@tests/clients/run --python $(abspath tests/bench/faults/main.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # Disk usage, recovery from a full disk, compression and memory. Needs root and 20 GB. ARGS=--help lists the options.

@@ -7,7 +7,7 @@ import os
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "peers"))
@@ -31,10 +31,12 @@ class Suite:
     scenarios: dict[str, Callable[[Trial], Iterator[Figure]]]
     # Of each wait and command.
     timeout_s: int
+    # The parsers of options that only this suite has.
+    parents: list[argparse.ArgumentParser] = field(default_factory=list)
 
 
 def parse_options(suite: Suite) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=suite.description)
+    parser = argparse.ArgumentParser(description=suite.description, parents=suite.parents)
     parser.set_defaults(against=None)
     parser.add_argument("--binary", type=Path, default=programs.FLOTILLA, help="the Flotilla executable")
     if NEED_BASELINE.intersection(suite.scenarios):

@@ -1,9 +1,11 @@
-"""Measures how long clients stall when a leader has a fault that never heals. Fails if Flotilla misses a target.
-Needs root, to create namespaces. docs/internals/benchmarks.md describes the method."""
+"""Measures how long clients stall when a leader has a fault that never heals. Also measures an automatic repair and
+rebalance. Fails if Flotilla misses a target. Needs root, to create namespaces. docs/internals/benchmarks.md describes
+the method."""
 
 import argparse
 import os
 import shutil
+import subprocess
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
@@ -24,15 +26,18 @@ from testbed.network import run_isolated
 
 # The time that a trial may take in addition to its measurement.
 SETUP_TIMEOUT = 600
+AUTOMATION = "automation"
 
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", type=Path, default=programs.FLOTILLA, help="the Flotilla executable")
     parser.add_argument("--systems", nargs="*", choices=SYSTEMS, default=list(SYSTEMS), help="default: all")
-    parser.add_argument("--faults", nargs="+", choices=[*FAULTS, HAPROXY, *CLUSTER_WIDE], default=[*FAULTS, HAPROXY],
-                        help="default: all except packet-loss and overload")
+    parser.add_argument("--faults", nargs="+", choices=[*FAULTS, HAPROXY, *CLUSTER_WIDE, AUTOMATION],
+                        default=[*FAULTS, HAPROXY, AUTOMATION], help="default: all except packet-loss and overload")
     parser.add_argument("--seconds", type=int, default=600, help="the duration of packet-loss and overload")
+    parser.add_argument("--scale", type=float, default=1, help="automation: a factor up to 1 for the amount of data")
+    parser.add_argument("--quiet-seconds", type=int, default=600, help="automation: how long nothing may move")
     parser.add_argument("--jobs", type=int, default=1, help="the number of clusters that run at the same time")
     parser.add_argument("--results", type=Path, default=CACHE / "bench-faults/results.jsonl",
                         help="the file to which results are appended; the logs are kept in the same directory")
@@ -63,16 +68,22 @@ def passes(system: str, scenario: str, options: argparse.Namespace) -> bool:
     return not result.missed_targets()
 
 
+def automation_passes(options: argparse.Namespace) -> bool:
+    command = [sys.executable, str(HERE / "automation.py"), f"--binary={options.binary}", f"--scale={options.scale}",
+               f"--quiet-seconds={options.quiet_seconds}", f"--results={options.results.with_name('automation.jsonl')}"]
+    return subprocess.call(command + ["--write"] * options.write) == 0
+
+
 def main() -> int:
     options = parse_options()
     if options.systems and os.geteuid() != 0:
         sys.exit("The benchmark creates network namespaces, so it must run as root.")
-    if "nats" in options.systems:
+    trials = [(system, scenario) for system in options.systems for scenario in options.faults
+              if scenario in FAULTS or (system == "flotilla" and scenario != AUTOMATION)]
+    if any(system == "nats" for system, _ in trials):
         # A trial has no access to the network, so it cannot build the server.
         os.environ["NATS_SERVER"] = str(systems.Nats().program())
 
-    trials = [(system, scenario) for system in options.systems for scenario in options.faults
-              if system == "flotilla" or scenario in FAULTS]
     # The overload would disturb other clusters, so it runs alone.
     overload = ("flotilla", "overload")
     with ThreadPoolExecutor(options.jobs) as pool:
@@ -80,8 +91,10 @@ def main() -> int:
         outcomes = list(pool.map(lambda trial: passes(trial[0], trial[1], options), concurrent))
     if overload in trials:
         outcomes.append(passes(*overload, options))
+    if "flotilla" in options.systems and AUTOMATION in options.faults:
+        outcomes.append(automation_passes(options))
 
-    if options.write:
+    if options.write and options.faults != [AUTOMATION]:
         report.write_page(options.results)
     print(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed")
     return 0 if all(outcomes) else 1
