@@ -34,11 +34,15 @@ impl Situation<'_> {
             return Some(Restraint::Obsolete);
         }
         // Clients can fill a disk after the plan was made. A new plan takes that into account.
-        let mut targets = rebalance.left().flat_map(|(_, one)| one.targets());
-        if targets.any(|node| self.seen.full_disks.contains(&node)) && !planted::is(Bug::RebalanceFillsDisk) {
+        let targets: BTreeSet<NodeId> = rebalance.left().flat_map(|(_, one)| one.targets()).collect();
+        if !targets.is_disjoint(&self.seen.full_disks) && !planted::is(Bug::RebalanceFillsDisk) {
             return Some(Restraint::Obsolete);
         }
-        self.check_enabled().and_then(|()| self.check_calm()).err().map(Restraint::Wait)
+
+        // The scheduler waits for a silent target, and gives it up after a while.
+        let slow_target = targets.into_iter().find(|node| self.silence(*node).is_none() && !self.is_healthy(*node));
+        let guard = self.check_enabled().and_then(|()| self.check_calm()).err();
+        guard.or(slow_target.map(Guard::Unhealthy)).map(Restraint::Wait)
     }
 
     /// How long each node that lacks its share has been healthy. A node that is not healthy waits for a later rebalance.

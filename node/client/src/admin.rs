@@ -12,6 +12,7 @@ use wire::kafka::messages::delete_topics::DeleteTopicState;
 use wire::kafka::messages::describe_configs::DescribeConfigsResource;
 use wire::kafka::messages::describe_log_dirs::DescribeLogDirsResult;
 use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use wire::kafka::messages::list_partition_reassignments::OngoingPartitionReassignment;
 use wire::kafka::messages::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DescribeConfigsRequest, DescribeLogDirsRequest, IncrementalAlterConfigsRequest,
@@ -155,12 +156,13 @@ impl Client {
         Ok(response.results)
     }
 
-    /// How many partitions of a topic have replicas on the move.
-    pub async fn reassigning(&self, name: &str) -> Result<usize, Error> {
+    /// The partitions of a topic that are being reassigned.
+    pub async fn reassignments(&self, name: &str) -> Result<Vec<OngoingPartitionReassignment>, Error> {
         let request = ListPartitionReassignmentsRequest { topics: None, timeout_ms: TIMEOUT_MS, ..Default::default() };
         let response = self.call(&request, |response| code(response.error_code)).await?;
         Error::check(response.error_code)?;
-        Ok(response.topics.iter().find(|topic| topic.name.as_str() == name).map_or(0, |topic| topic.partitions.len()))
+        let topic = response.topics.into_iter().find(|topic| topic.name.as_str() == name);
+        Ok(topic.map(|topic| topic.partitions).unwrap_or_default())
     }
 
     /// Changes a topic's configuration.

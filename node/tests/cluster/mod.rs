@@ -1,8 +1,8 @@
 //! Whole nodes in one process, on simulated disks and loopback sockets, used through the broker.
 //! Covers what a cluster must do for every protocol: form, agree, survive faults, admit and reject nodes.
 mod admin;
-mod automation_api;
 mod automation;
+mod automation_api;
 mod backup;
 mod backup_increments;
 mod clocks;

@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use model::assign::TopicPartition;
+use model::config::AUTOMATION;
 use model::controller::security::{Role, SecurityChange, UserChange};
 use model::controller::topology::Arguments;
 use model::controller::{NewTopic, Partition, STORAGE_VERSION};
@@ -18,7 +19,7 @@ use node::Node;
 use node::access::{Caller, Permit, TransactionalId, passwords};
 use node::base::PartitionRef;
 use node::client::{Client, Member};
-use node::cluster::random_topic_id;
+use node::cluster::{SettingsChange, random_topic_id};
 use node::config::Secret;
 use node::groups::{InitProducer, ProducerCall};
 use node::handles::NodeHandles;
@@ -70,6 +71,12 @@ impl Scene {
             // A node that starts before the cluster exists could become one of its founders.
             if node >= 3 {
                 scene.all_ready().await;
+            }
+            // Without the automation, the first three nodes stay the only voters of the controller.
+            if node == 3 && count > 3 {
+                let set = [(AUTOMATION.to_owned(), "false".to_owned())].into();
+                let change = SettingsChange { set, ..SettingsChange::default() };
+                scene.handles()[0].cluster.settings().change(&Caller::owner(), change).await.unwrap();
             }
         }
         eventually("all nodes know each other", || scene.all(|handles| handles.image().nodes.len() == count)).await;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use model::balance::{Carrier, DiskSpace, Disks, Fleet, Move, Piece, plan_replication};
 use model::{NodeId, PartitionIndex};
 use node_client::Client;
@@ -20,11 +20,17 @@ const ASSUMED_RESERVE_BYTES: u64 = 320 << 20;
 /// Changes the replication factor of `topic` to `replicas`.
 pub async fn change(client: &Client, topic: &str, replicas: u16, wait: bool) -> anyhow::Result<()> {
     client.partitions(topic, false).await?;
-    ensure!(
-        client.reassigning(topic).await? == 0,
-        "replicas of {topic} are moving: try again when the reassignment has finished"
-    );
-    let moves = plan(&current_fleet(client).await?, topic, replicas)?;
+    let moving = client.reassignments(topic).await?;
+    let mut fleet = current_fleet(client).await?;
+
+    // A partition that is being moved, for example by an automatic rebalance, is planned from where it is going.
+    for piece in fleet.pieces.iter_mut().filter(|piece| piece.topic == topic) {
+        if let Some(one) = moving.iter().find(|one| one.partition_index == piece.index.0) {
+            let leaves = |id: i32| one.removing_replicas.contains(&id) && !one.adding_replicas.contains(&id);
+            piece.replicas.retain(|node| !leaves(node.0.cast_signed()));
+        }
+    }
+    let moves = plan(&fleet, topic, replicas)?;
     if replicas == 2 {
         warn(topic);
     }
@@ -90,7 +96,7 @@ fn plan(fleet: &Fleet, topic: &str, replicas: u16) -> anyhow::Result<Vec<Move>> 
 }
 
 async fn arrival(client: &Client, topic: &str) -> anyhow::Result<()> {
-    while client.reassigning(topic).await? > 0 {
+    while !client.reassignments(topic).await?.is_empty() {
         tokio::time::sleep(POLL).await;
     }
     Ok(())

@@ -44,7 +44,7 @@ pub(super) fn avoid_full_disks(mut command: Command, image: &Image, disks: &BTre
     let used_percent = |node: &NodeId| disks.get(node).and_then(|disk| disk.used_percent());
     let (mut full, mut allowed): (Vec<NodeId>, Vec<NodeId>) =
         usable.iter().partition(|node| used_percent(node) > Some(PLACEMENT_DISK_PERCENT_MAX));
-    if allowed.len() < replicas || allowed.len() <= image.nodes.len() / 2 {
+    if allowed.len() < replicas {
         return command;
     }
 
