@@ -1,5 +1,6 @@
 //! Example plans for small clusters, and properties of the plan for any cluster.
 
+mod automatic;
 mod space;
 
 use proptest::prelude::*;

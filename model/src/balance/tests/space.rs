@@ -10,15 +10,15 @@ use crate::ids::NodeId;
 
 const RESERVE_MIB: u64 = 10;
 
-fn disk(free_mib: u64) -> DiskSpace {
+pub(super) fn disk(free_mib: u64) -> DiskSpace {
     DiskSpace { free_bytes: free_mib * MIB, reserve_bytes: RESERVE_MIB * MIB, ..DiskSpace::default() }
 }
 
-fn disks(reports: &[(u32, DiskSpace)]) -> Disks {
+pub(super) fn disks(reports: &[(u32, DiskSpace)]) -> Disks {
     Disks::new(reports.iter().map(|(node, report)| (NodeId(*node), *report)).collect())
 }
 
-fn shortage(node: u32, needed_mib: u64, free_mib: u64) -> Shortage {
+pub(super) fn shortage(node: u32, needed_mib: u64, free_mib: u64) -> Shortage {
     Shortage {
         node: NodeId(node),
         needed_bytes: needed_mib * MIB,
@@ -119,7 +119,7 @@ fn a_higher_replication_factor_prefers_a_node_with_space() {
 }
 
 /// A cluster in which some nodes report no disk, and others share one of two file systems.
-fn any_fleet_with_disks() -> impl Strategy<Value = Fleet> {
+pub(super) fn any_fleet_with_disks() -> impl Strategy<Value = Fleet> {
     let report = (0u64..2_000, proptest::option::of(0u64..2), 0u8..90).prop_map(|(free_mib, file_system, saved)| {
         DiskSpace { file_system, compression_saved_percent: saved, ..disk(free_mib) }
     });

@@ -142,14 +142,15 @@ fn a_leaving_node_gets_no_replica_while_other_nodes_suffice() {
 /// Node 4 is being decommissioned, and has no replica.
 fn with_empty_leaving_node(level: Level) -> World {
     let mut world = World::new();
+    let registration = Registration { id: NodeId(4), store: StoreId(4), listeners: BTreeMap::new(), rack: None };
+    world.apply(Command::RegisterNode(registration));
+
     let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: level.number(), may_lower: false };
     // An upgrade is always admitted, so it has no estimate of its growth that `World::apply` could check.
     let upgrade = Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false });
     world.1 += 1;
     world.0.apply(At { index: world.1 as u64, term: 1, leader_ts: 0 }, upgrade, &mut Out::default());
 
-    let registration = Registration { id: NodeId(4), store: StoreId(4), listeners: BTreeMap::new(), rack: None };
-    world.apply(Command::RegisterNode(registration));
     assert_eq!(world.start(1, OperationKind::Decommission(NodeId(4))), Ok(1));
     world
 }

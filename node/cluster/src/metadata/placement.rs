@@ -93,3 +93,107 @@ fn chooses_nodes(what: &Placing) -> bool {
         Placing::AlterReplicas(_) | Placing::ReplaceStore(_) | Placing::RemoveNode(_) => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use model::controller::topology::{DEFAULT_VHOST, NewQueue, Owner, QueueSpec};
+    use model::controller::{
+        CreatePartitions, CreateTopics, MorePartitions, Outcome, Registration, Terms, TopologyCommand,
+    };
+    use model::{StoreId, TopicId};
+
+    use super::*;
+
+    const NONE: [u32; 0] = [];
+
+    /// The nodes that a command avoids. Each word of `layout` is the rack of a node, or `-` for none, followed by the
+    /// used percentage of its disk, `!` if it is dead, `>` if it is leaving, or nothing if it reports no disk. The
+    /// cluster has the topic `old`, with three replicas.
+    fn avoided(layout: &str, what: Placing) -> Vec<u32> {
+        let mut image = Image::default();
+        let mut terms = Terms::default();
+        let mut disks = BTreeMap::new();
+        for (id, word) in (1..).map(NodeId).zip(layout.split(' ')) {
+            let (rack, state) = word.split_at(1);
+            let rack = (rack != "-").then(|| rack.to_owned());
+            let registration = Registration { id, store: StoreId(id.0.into()), listeners: BTreeMap::new(), rack };
+            Command::RegisterNode(registration).try_on(&mut image);
+            if state == "!" {
+                terms.dead.insert(id);
+            } else if state == ">" {
+                image.duties.insert(id, Duty::Leaving);
+            } else if let Ok(used) = state.parse::<u64>() {
+                disks.insert(id, DiskSpace { size_bytes: 100, free_bytes: 100 - used, ..DiskSpace::default() });
+            }
+        }
+
+        let old = NewTopic { partitions: 1, replication: 3, ..NewTopic::named("old", TopicId([1; 16])) };
+        let outcome = Command::Place { terms: Terms::default(), what: create(vec![old]) }.try_on(&mut image);
+        assert!(matches!(&outcome, Outcome::Created(results) if results[0].is_ok()), "{outcome:?}");
+
+        match avoid_full_disks(Command::Place { terms, what }, &image, &disks) {
+            Command::Place { terms, .. } => terms.dead.iter().map(|node| node.0).collect(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn create(topics: Vec<NewTopic>) -> Placing {
+        Placing::CreateTopics(CreateTopics { topics, validate_only: false, auto: false })
+    }
+
+    fn topic(replication: i16) -> NewTopic {
+        NewTopic { replication, ..NewTopic::named("new", TopicId([2; 16])) }
+    }
+
+    #[test]
+    fn new_partitions_avoid_disks_above_85_percent_while_other_nodes_and_racks_suffice() {
+        let cases: [(&str, &[u32]); 11] = [
+            ("-10 -10 -10 -85", &[]),
+            ("-10 -10 -10 -86", &[4]),
+            ("- - - -86", &[4]),
+            ("-99 -10 -10 -10 -86", &[1, 5]),
+            ("-10 -10 -90 -90", &[]),
+            ("-10 -10 -! -90", &[3]),
+            ("-10 -10 -> -90", &[]),
+            ("a10 b10 c10 d90", &[4]),
+            ("a10 a10 b10 b90", &[4]),
+            // The partitions need rack c, which keeps its emptiest node.
+            ("a10 b10 c90 a10", &[]),
+            ("a10 b10 c95 a10 c90", &[3]),
+        ];
+        for (layout, expected) in cases {
+            assert_eq!(avoided(layout, create(vec![topic(3)])), expected, "{layout}");
+        }
+    }
+
+    #[test]
+    fn the_other_nodes_can_suffice_although_they_are_no_majority_of_the_cluster() {
+        assert_eq!(avoided("-10 -10 -10 -90 -90 -90", create(vec![topic(3)])), [4, 5, 6]);
+    }
+
+    #[test]
+    fn a_full_disk_is_avoided_only_if_the_controller_chooses_the_nodes_and_all_replicas_fit() {
+        let avoids = |what| avoided("-10 -10 -10 -90", what);
+        let chosen = || [2, 3, 4].map(NodeId).to_vec();
+        assert_eq!(avoids(create(vec![topic(-1)])), [4]);
+        assert_eq!(avoids(create(vec![topic(1), topic(4)])), NONE);
+        assert_eq!(avoids(create(vec![NewTopic { assignments: BTreeMap::from([(0, chosen())]), ..topic(-1) }])), NONE);
+        assert_eq!(avoids(Placing::RemoveNode(NodeId(4))), NONE);
+
+        let grow = |assignments| {
+            let more = MorePartitions { topic: "old".to_owned(), count: 2, assignments };
+            Placing::CreatePartitions(CreatePartitions { topics: vec![more], validate_only: false })
+        };
+        assert_eq!(avoids(grow(None)), [4]);
+        assert_eq!(avoids(grow(Some(vec![chosen()]))), NONE);
+
+        let declare = |exclusive| {
+            let spec = QueueSpec { exclusive, ..QueueSpec::default() };
+            let queue = NewQueue { name: "q".to_owned(), spec, topic: TopicId([2; 16]), server_named: false };
+            let change = TopologyChange::DeclareQueue(queue);
+            Placing::Topology(Box::new(TopologyCommand { vhost: DEFAULT_VHOST.to_owned(), change }))
+        };
+        assert_eq!(avoids(declare(None)), [4]);
+        assert_eq!(avoids(declare(Some(Owner { node: NodeId(4), boot: 1, connection: 1 }))), NONE);
+    }
+}

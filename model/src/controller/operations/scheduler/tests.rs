@@ -3,33 +3,53 @@
 use super::*;
 use crate::balance::{Carrier, Piece};
 use crate::controller::{
-    AlterReplicas, Command, ControllerMachine, CreateTopics, DeleteTopics, NewTopic, Operate, OperationState, Placing,
-    Registration, ReplicaChange, ReportReplicas, Terms, TopicRef, Wanted,
+    AlterReplicas, Automate, Command, ControllerMachine, CreateTopics, DeleteTopics, FeatureUpdate, NewTopic, Operate,
+    OperationState, Placing, Registration, ReplicaChange, ReportReplicas, STORAGE_VERSION, Terms, TopicRef,
+    UpdateFeatures, Wanted,
 };
 use crate::ids::{PartitionIndex, StoreId, TopicId};
+use crate::level::Level;
 use crate::machine::{At, Out};
+use crate::named::Named;
 
 const PARTITIONS: i32 = 20;
+const REPAIR: OperationKind = OperationKind::Repair(NodeId(3));
 
 /// Five nodes. The first three hold all partitions of the topic `t`.
 struct World {
     machine: ControllerMachine,
     index: u64,
     states: BTreeMap<u32, TargetState>,
+    directive: Directive,
 }
 
 impl World {
     fn new() -> Self {
-        let mut world = World { machine: ControllerMachine::new(), index: 0, states: BTreeMap::new() };
-        for id in 1..=5 {
-            let store = StoreId(u64::from(id));
-            let registration = Registration { id: NodeId(id), store, listeners: BTreeMap::new(), rack: None };
-            world.apply(Command::RegisterNode(registration));
-        }
+        let mut world = World {
+            machine: ControllerMachine::new(),
+            index: 0,
+            states: BTreeMap::new(),
+            directive: Directive::Proceed,
+        };
+        (1..=5).for_each(|id| world.register(id));
         let assignments = (0..PARTITIONS).map(|index| (index, nodes([1, 2, 3]))).collect();
         let topic = NewTopic { assignments, ..NewTopic::named("t", TopicId([1; 16])) };
         world.apply(Command::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false, auto: false }));
         world
+    }
+
+    /// The same cluster after an upgrade, so that no partition is pinned.
+    fn at_level7() -> Self {
+        let mut world = World::new();
+        let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: Level::V7.number(), may_lower: false };
+        world.apply(Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
+        world
+    }
+
+    fn register(&mut self, id: u32) {
+        let store = StoreId(u64::from(id));
+        let registration = Registration { id: NodeId(id), store, listeners: BTreeMap::new(), rack: None };
+        self.apply(Command::RegisterNode(registration));
     }
 
     fn apply(&mut self, command: Command) {
@@ -51,7 +71,8 @@ impl World {
     }
 
     fn reassign(&mut self, index: PartitionIndex, to: Vec<NodeId>) {
-        let changes = vec![ReplicaChange { topic: "t".to_owned(), index, revision: None, to: Wanted::On(to) }];
+        let revision = self.machine.image().topic("t").unwrap().partition(index).map(|partition| partition.revision);
+        let changes = vec![ReplicaChange { topic: "t".to_owned(), index, revision, to: Wanted::On(to) }];
         let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
         self.apply(Command::Place { terms: Terms::default(), what });
     }
@@ -76,6 +97,7 @@ impl World {
         let image = self.machine.image();
         let state_of = |node: NodeId| self.states.get(&node.0).copied().unwrap_or(TargetState::Ready);
         let mut scheduler = Scheduler::new(&image, state_of);
+        scheduler.directive = self.directive.clone();
         let operation = &image.operations[&id];
         let fleet = scheduler.needs_fleet(operation).then(|| self.fleet());
         let round = scheduler.round(operation, fleet);
@@ -84,8 +106,14 @@ impl World {
             self.reassign(one.index, one.to.clone());
         }
         self.apply(Command::Operate(Operate::Progress(Progress { id, ..round.progress.clone() })));
-        assert!(self.changing() <= MOVES_AT_ONCE, "{round:?}");
+        let budgets: BTreeSet<bool> = image.open_operations().map(|open| open.kind.is_automatic()).collect();
+        assert!(self.changing() <= budgets.len() * MOVES_AT_ONCE, "{round:?}");
         round
+    }
+
+    /// Carries out one round, and returns the partitions whose moves have started.
+    fn started(&mut self, id: u64) -> Vec<i32> {
+        self.round(id).starts.values().map(|one| one.index.0).collect()
     }
 
     fn changing(&self) -> usize {
@@ -232,4 +260,123 @@ fn a_move_yields_to_a_later_operation_that_undoes_it() {
     assert_eq!(world.round(1).standing, Standing::Complete(note));
     assert_eq!(world.run(2), Standing::Complete(String::new()));
     assert_eq!(world.replicas_on(4), 0);
+}
+
+#[test]
+fn a_node_receives_two_automatic_copies_at_a_time() {
+    for kind in [REPAIR, OperationKind::AutomaticRebalance] {
+        let mut world = World::at_level7();
+        world.start(kind, 0..PARTITIONS, |index| if index < 10 { 4 } else { 5 });
+        assert_eq!(world.started(1), [0, 1, 10, 11]);
+        assert_eq!(world.round(1), Round::default());
+
+        world.finish_copies();
+        assert_eq!(world.started(1), [2, 3, 12, 13]);
+        assert_eq!(world.run(1), Standing::Complete(String::new()));
+        assert_eq!([3, 4, 5].map(|node| world.replicas_on(node)), [0, 10, 10]);
+    }
+}
+
+#[test]
+fn automatic_and_manual_moves_each_have_their_own_limit() {
+    for order in [[1, 2], [2, 1]] {
+        let mut world = World::at_level7();
+        (6..=8).for_each(|id| world.register(id));
+        world.start(REPAIR, 0..10, |index| 4 + index.unsigned_abs() % 5);
+        world.start(OperationKind::Rebalance, 10..PARTITIONS, |_| 4);
+        assert_eq!(order.map(|id| world.started(id).len()), [MOVES_AT_ONCE; 2], "{order:?}");
+        assert_eq!(order.map(|id| world.started(id).len()), [0; 2], "{order:?}");
+    }
+}
+
+#[test]
+fn the_directive_to_wait_lets_copies_finish_and_starts_no_others() {
+    let mut world = World::at_level7();
+    world.start(OperationKind::AutomaticRebalance, 0..4, |_| 4);
+    world.round(1);
+    world.directive = Directive::Wait("node 2 is slow".to_owned());
+    world.finish_copies();
+
+    let note = "waiting because node 2 is slow".to_owned();
+    let progress = Progress { done: BTreeSet::from([0, 1]), note, ..Progress::default() };
+    assert_eq!(world.round(1), Round { progress, ..Round::default() });
+
+    world.directive = Directive::Proceed;
+    assert_eq!(world.started(1), [2, 3]);
+}
+
+#[test]
+fn the_directive_to_drop_keeps_only_the_copies_in_progress() {
+    let mut world = World::at_level7();
+    world.start(REPAIR, 0..4, |_| 4);
+    world.round(1);
+    world.directive = Directive::Drop;
+
+    let changed = BTreeMap::from([(2, Vec::new()), (3, Vec::new())]);
+    let progress = Progress { done: BTreeSet::from([2, 3]), changed, ..Progress::default() };
+    assert_eq!(world.round(1), Round { progress, ..Round::default() });
+
+    let note = "2 partition(s) were left alone because node 3 returned or an operator took over: t-2, t-3";
+    assert_eq!(world.run(1), Standing::Complete(note.to_owned()));
+    assert_eq!(world.replicas_on(4), 2);
+}
+
+#[test]
+fn a_manual_operation_ignores_the_directive() {
+    for directive in [Directive::Wait("node 2 is slow".to_owned()), Directive::Drop] {
+        let mut world = World { directive, ..World::at_level7() };
+        world.start(OperationKind::Rebalance, 0..3, |_| 4);
+        let round = world.round(1);
+        assert_eq!((round.starts.len(), round.progress), (3, Progress::default()));
+    }
+}
+
+#[test]
+fn an_automatic_move_yields_to_an_older_or_newer_manual_operation() {
+    let mut older = World::at_level7();
+    older.start(OperationKind::Rebalance, 0..1, |_| 5);
+    older.start(OperationKind::AutomaticRebalance, 0..2, |_| 4);
+    let mut newer = World::at_level7();
+    newer.start(OperationKind::AutomaticRebalance, 0..2, |_| 4);
+    newer.start(OperationKind::Rebalance, 0..1, |_| 5);
+
+    for (mut world, automatic, manual) in [(older, 2, 1), (newer, 1, 2)] {
+        assert_eq!(world.started(automatic), [1]);
+        assert_eq!(world.started(manual), [0]);
+        let note = "1 partition(s) were left alone because an operator took over: t-0";
+        assert_eq!(world.run(automatic), Standing::Complete(note.to_owned()));
+        assert_eq!([4, 5].map(|node| world.replicas_on(node)), [1, 1]);
+        assert_eq!(world.machine.image().automation().rebalance_cancelled_ms, None);
+    }
+}
+
+#[test]
+fn a_manual_move_does_not_yield_to_a_newer_automatic_one() {
+    let mut world = World::at_level7();
+    world.start(OperationKind::Move, 0..1, |_| 5);
+    world.start(REPAIR, 0..1, |_| 4);
+    assert_eq!(world.started(1), [0]);
+}
+
+#[test]
+fn a_pin_after_planning_stops_only_the_move_of_an_automatic_rebalance() {
+    for (kind, expected) in
+        [(OperationKind::AutomaticRebalance, &[1][..]), (REPAIR, &[0, 1][..]), (OperationKind::Rebalance, &[0, 1][..])]
+    {
+        let mut world = World::at_level7();
+        world.start(kind, 0..2, |_| 4);
+        let first = world.machine.image().topic("t").unwrap().partitions[0].group;
+        world.apply(Command::Operate(Operate::Automate(Named(Automate::Pin(BTreeSet::from([first]))))));
+        assert_eq!(world.started(1), expected, "{kind:?}");
+    }
+}
+
+#[test]
+fn an_automatic_operation_with_a_lost_target_fails_and_needs_no_operator() {
+    let mut world = World::at_level7();
+    world.start(REPAIR, 0..1, |_| 4);
+    world.states.insert(4, TargetState::Lost);
+    let note = "skipped 1 move(s) because node 4 has been down for 5 minutes: t-0. The cluster makes a new plan by \
+                itself";
+    assert_eq!(world.round(1).standing, Standing::Failed(note.to_owned()));
 }

@@ -153,7 +153,9 @@ mod tests {
     use std::sync::Arc;
 
     use model::StoreId;
-    use model::controller::Node;
+    use model::config::AUTOMATION;
+    use model::controller::{Node, STORAGE_VERSION};
+    use model::level::Level;
 
     use super::*;
 
@@ -218,10 +220,14 @@ mod tests {
     }
 
     /// The voters after all changes. Each word of `layout` is the rack of a node, or `-` for none, followed by `!` if
-    /// the node is unfit, `?` if it is impaired, or `>` if it is leaving. The first nodes are the founders.
-    fn settled(layout: &str, founders: usize) -> Vec<u32> {
+    /// the node is unfit, `#` if it is lost, `?` if it is impaired, or `>` if it is leaving. The first nodes are the
+    /// founders.
+    fn settled_with(is_automatic: bool, layout: &str, founders: usize) -> Vec<u32> {
         let words: Vec<&str> = layout.split(' ').collect();
         let mut image = image(&vec![1; words.len()]);
+        let settings = Arc::make_mut(&mut image.settings);
+        settings.features.insert(STORAGE_VERSION.name.to_owned(), Level::V7.number());
+        settings.cluster.insert(AUTOMATION.to_owned(), is_automatic.to_string());
         for (id, word) in (1..).map(NodeId).zip(&words) {
             let node = Arc::get_mut(image.nodes.get_mut(&id).unwrap()).unwrap();
             node.rack = (!word.starts_with('-')).then(|| word[..1].to_owned());
@@ -232,6 +238,7 @@ mod tests {
         let fitness = |replica: ReplicaId| match &words[replica.node().0 as usize - 1][1..] {
             "" => Fitness::Healthy,
             "!" => Fitness::Unfit,
+            "#" => Fitness::Lost,
             _ => Fitness::Impaired,
         };
 
@@ -246,6 +253,53 @@ mod tests {
             voters = next.voters;
         }
         panic!("the voters of {layout} keep changing");
+    }
+
+    fn settled(layout: &str, founders: usize) -> Vec<u32> {
+        settled_with(false, layout, founders)
+    }
+
+    fn automated(layout: &str, founders: usize) -> Vec<u32> {
+        settled_with(true, layout, founders)
+    }
+
+    #[test]
+    fn five_healthy_nodes_become_voters_if_the_automation_is_enabled() {
+        for founders in [1, 3, 4, 5] {
+            assert_eq!(automated("- - - - -", founders), [1, 2, 3, 4, 5], "{founders} founders");
+        }
+        assert_eq!(automated("- - - - - - -", 3), [1, 2, 3, 4, 5]);
+        assert_eq!(automated("- - - -? - -", 3), [1, 2, 3, 5, 6]);
+        assert_eq!(settled("- - - - -", 3), [1, 2, 3]);
+
+        for layout in ["- - - -", "- - - - -?", "- - - - -!", "- - - - -#", "- - - - ->", "- - -? - -", "- - -! - -"] {
+            assert_eq!(automated(layout, 3), [1, 2, 3], "{layout}");
+        }
+    }
+
+    #[test]
+    fn three_voters_stay_if_five_would_not_survive_the_loss_of_a_rack() {
+        assert_eq!(automated("a b c a a", 3), [1, 2, 3]);
+        assert_eq!(automated("a a a b c", 3), [1, 4, 5]);
+        assert_eq!(automated("a a a b b c", 3), [1, 2, 4, 5, 6]);
+        // With fewer than three racks, three voters do not survive the loss of a rack either.
+        for layout in ["a a b b c", "a a a b b", "a a a a a"] {
+            assert_eq!(automated(layout, 3), [1, 2, 3, 4, 5], "{layout}");
+        }
+    }
+
+    #[test]
+    fn a_healthy_node_replaces_a_lost_voter_and_the_number_of_voters_never_falls() {
+        assert_eq!(automated("- - -# -", 3), [1, 2, 4]);
+        assert_eq!(automated("a b c# a c", 3), [1, 2, 5]);
+        assert_eq!(automated("a b c# a", 3), [1, 2, 4]);
+        assert_eq!(automated("- - -# - - -", 3), [1, 2, 4, 5, 6]);
+        assert_eq!(automated("- - - -# -# -", 5), [1, 2, 3, 5, 6]);
+        assert_eq!(automated("- - - -# -#", 5), [1, 2, 3, 4, 5]);
+
+        for layout in ["- - -#", "- - -# -?", "- - -# -!", "- - -# -#", "- - -# ->", "- - -! -"] {
+            assert_eq!(automated(layout, 3), [1, 2, 3], "{layout}");
+        }
     }
 
     #[test]
