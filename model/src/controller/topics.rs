@@ -130,27 +130,26 @@ pub(super) fn create_topics(
             let message = format!("more than {} topics in one request", limits::AUTO_CREATED_PER_ENTRY_MAX);
             Err(Error::new(Code::PolicyViolation, message))
         } else {
-            create_topic(image, topic, &mut loads)
+            let first_group = image.next_group;
+            let is_placed_manually = !topic.assignments.is_empty();
+            let created = create_topic(image, topic, &mut loads);
+            if is_placed_manually {
+                pin_groups_from(image, first_group);
+            }
+            created
         });
     }
     results
 }
 
-fn create_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
+pub(super) fn create_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
     // A CreateTopics that is retried after a lost reply carries the same topic id, and gets the original result.
     let made = image.made(new.id).filter(|made| made.name == new.name && !planted::is(Bug::CreationForgotten));
     if let Some(made) = made {
         return Ok(made);
     }
     check_new_topic(image, &new)?;
-
-    let is_placed_manually = !new.assignments.is_empty();
-    let first_group = image.next_group;
-    let created = add_topic(image, new, loads)?;
-    if is_placed_manually {
-        pin_groups_from(image, first_group);
-    }
-    Ok(created)
+    add_topic(image, new, loads)
 }
 
 /// Protects the partitions that a client has just created on nodes of its own choice from automatic rebalances. `first`

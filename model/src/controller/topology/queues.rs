@@ -15,8 +15,9 @@ use super::streams::TOPIC_CONFIGS;
 use super::{EntityKind, NewQueue, Queue, QueueSpec, TopologyError, Vhost, size_of};
 use crate::controller::placement::Terms;
 use crate::controller::quotas::QuotaKey;
-use crate::controller::topics::{CreateTopics, NewTopic};
+use crate::controller::topics::{NewTopic};
 use crate::controller::topology::streams;
+use crate::controller::placement::Loads;
 use crate::controller::{Code, Duty, Error, Image, Topic, topics, topology};
 use crate::exchange::{Args, Destination};
 use crate::ids::{NodeId, TopicId};
@@ -227,8 +228,8 @@ fn make_topic(
         Some(node) => drop(topic.assignments.insert(0, vec![node])),
         None => topic.partitions = 1,
     }
-    let create = CreateTopics { topics: vec![topic], validate_only: false, auto: false };
-    topics::create_topics(image, create, terms).into_iter().next().transpose()?;
+    let mut loads = Loads::of(image, terms);
+    topics::create_topic(image, topic, &mut loads)?;
     let lost = || Error::new(Code::InvalidRequest, "the topic was not created");
     image.topic_by_id(id).cloned().ok_or_else(lost)
 }
