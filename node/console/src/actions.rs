@@ -1,6 +1,7 @@
 //! The pages that change something. Each goes from its form, if it has fields, to a plan, which is confirmed once.
 //! Invariant: an action changes nothing unless [`Request::is_confirmed`].
 
+mod automation;
 mod cluster;
 mod configs;
 mod cursors;
@@ -54,6 +55,7 @@ enum Step {
 
 pub fn find(name: &str) -> Option<&'static Action> {
     let all = [
+        automation::ACTIONS,
         cluster::ACTIONS,
         configs::ACTIONS,
         cursors::ACTIONS,

@@ -1,6 +1,7 @@
 //! The pages that only show, by name, each with what it needs.
 
 mod access;
+mod automation;
 mod browse;
 mod cluster;
 mod configs;
@@ -72,7 +73,7 @@ const ALL: &[Listed] = &[
     page("tail", RequiredAccess::READ_MESSAGES, |request| ready(browse::tail(request)).boxed()),
     page("exchange", RequiredAccess::VIEW, |request| ready(exchanges::one(request)).boxed()),
     page("exchanges", RequiredAccess::VIEW, |request| ready(Ok(exchanges::list(request))).boxed()),
-    page("operations", RequiredAccess::VIEW, |request| ready(Ok(cluster::operations(request))).boxed()),
+    page("operations", RequiredAccess::VIEW, |request| cluster::operations(request).boxed()),
     page("access", RequiredAccess::SEE_SECURITY, |request| access::page(request).boxed()),
     page("connect", RequiredAccess::VIEW, |request| ready(Ok(connect::page(request))).boxed()),
 ];

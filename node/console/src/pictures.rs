@@ -1,14 +1,15 @@
-//! Charts of a history, the strip of a cursor, and the picture of bindings.
+//! Charts of a history, the strip of a cursor, the picture of bindings, and the bars of a rebalance plan.
 
 use maud::{Markup, html};
+use model::balance::{Load, Plan};
 use model::exchange::{Binding, Destination};
 use node_queues::{QueueCursorView, StateCounts};
 use node_services::monitor::{ChartTarget, Point, Span};
 use sha2::{Digest, Sha256};
 
 use super::request::Request;
-use super::text::{at_least, count, known, rate, url};
-use super::widgets::{badge, spaced};
+use super::text::{at_least, bytes, count, counted, known, rate, url};
+use super::widgets::{badge, moves, spaced, table};
 
 /// In the order of `PeekState`; also classes of the style sheet.
 pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "settled"];
@@ -84,6 +85,83 @@ fn column(counts: StateCounts) -> Markup {
         svg viewBox={ "0 0 1 " (heights.iter().sum::<u32>()) } preserveAspectRatio="none" {
             @for (index, height) in heights.iter().enumerate().filter(|(_, height)| **height > 0) {
                 rect class=(STATES[index]) y=(heights[..index].iter().sum::<u32>()) width="1" height=(height) {}
+            }
+        }
+    }
+}
+
+/// The size of a rebalance plan, each node's load before and after it, and its first moves.
+pub fn plan(plan: &Plan) -> Markup {
+    html! {
+        p { "Moves " (counted(plan.moves.len() as u64, "partition")) " and copies " (bytes(plan.bytes())) "." }
+        @if let Some(stay) = plan.stays.first() {
+            p { (plan.stays.len()) " cannot be moved, for example " (stay.topic) "-" (stay.index) ": " (stay.why) "." }
+        }
+        (loads(plan))
+        small {
+            "The upper, gray bar shows a node before the plan, and the lower, blue bar after it. "
+            "Traffic is the ten-minute average of the writes to the partitions whose preferred leader is the node."
+        }
+        (moves(&mut plan.moves.iter()))
+    }
+}
+
+/// A column of the table of loads.
+struct Measure {
+    head: &'static str,
+    value: fn(&Load) -> Option<u64>,
+    text: fn(u64) -> String,
+    /// The value of a full bar. `None` stands for the largest value in the column.
+    full: Option<u64>,
+}
+
+const MEASURES: [Measure; 5] = [
+    Measure { head: "Replicas", value: |load| Some(load.replicas as u64), text: count, full: None },
+    Measure { head: "Leaders", value: |load| Some(load.leaders as u64), text: count, full: None },
+    Measure { head: "Size", value: |load| Some(load.bytes), text: bytes, full: None },
+    Measure {
+        head: "Disk use",
+        value: |load| load.disk_percent.map(u64::from),
+        text: |percent| format!("{percent}%"),
+        full: Some(100),
+    },
+    Measure {
+        head: "Traffic",
+        value: |load| Some(load.traffic),
+        text: |per_second| format!("{}/s", bytes(per_second)),
+        full: None,
+    },
+];
+
+fn loads(plan: &Plan) -> Markup {
+    let mut heads = vec!["Node"];
+    heads.extend(MEASURES.map(|measure| measure.head));
+    let rows = html! {
+        @for (node, after) in &plan.after {
+            @let before = plan.before.get(node).copied().unwrap_or_default();
+            tr {
+                td { "Node " (node) }
+                @for measure in &MEASURES { td { (measure.bars(plan, &before, after)) } }
+            }
+        }
+    };
+    html! { div.loads { (table(&heads, "", rows)) } }
+}
+
+impl Measure {
+    /// The two values as text, and as bars that screen readers skip. All bars of a column have the same scale.
+    fn bars(&self, plan: &Plan, before: &Load, after: &Load) -> Markup {
+        let largest = plan.before.values().chain(plan.after.values()).filter_map(self.value).max();
+        let full = self.full.or(largest).unwrap_or(0).max(1);
+        let width = |load: &Load| format!("{}%", ((self.value)(load).unwrap_or(0) * 100).div_ceil(full));
+        let text = |load: &Load| known((self.value)(load).map(self.text));
+        html! {
+            (text(before)) " → " (text(after))
+            svg.bars aria-hidden="true" {
+                @for (tone, top, load) in [("plain", "0", before), ("ready", "8", after)] {
+                    rect y=(top) width="100%" height="6" rx="2" {}
+                    rect class=(tone) y=(top) width=(width(load)) height="6" rx="2" {}
+                }
             }
         }
     }

@@ -5,7 +5,7 @@ use crate::cluster::admin::fetch;
 use crate::cluster::inspecting::with_records;
 use crate::cluster::sending::confirm;
 use crate::cluster::v1::{V1, column};
-use crate::cluster::world::World;
+use crate::cluster::world::{World, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_fails_with_the_status_of_its_cause() {
@@ -64,6 +64,26 @@ async fn forms_take_units_and_find_a_binding_by_its_text() {
     let unbind = "unbind?exchange=amq.headers&destination=q&arguments=id=5%0Aprice=1.5";
     assert_eq!(confirm(admin, unbind).await.0, 200);
     assert_eq!(confirm(admin, unbind).await.0, 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn enabling_the_automation_shows_a_pending_rebalance_and_can_pin_the_partitions() {
+    let world = World::new(2, 1);
+    let nodes = with_records(&world).await;
+    let admin = nodes[0].addresses().admin;
+    assert_eq!(confirm(admin, "pause-automation").await.0, 200);
+    let html = fetch(admin, "/console/enable-automation").await.2;
+    assert!(html.contains("What will happen") && !html.contains("Disk use"), "{html}");
+
+    let _newcomer = world.start(2).await;
+    eventually("node 2 joins", || nodes[0].handles().image().nodes.len() == 2).await;
+    let html = fetch(admin, "/console/enable-automation").await.2;
+    assert!(html.contains("Disk use") && html.contains("Pin them"), "{html}");
+
+    assert_eq!(confirm(admin, "enable-automation?placements=pin").await.0, 200);
+    let automation = nodes[0].handles().cluster.automation();
+    assert!(automation.report().await.enabled);
+    assert_eq!(automation.pins().iter().filter(|(topic, _)| topic == "t").count(), 2);
 }
 
 /// A key that a form offers and its service does not know would be rejected, or would get a warning.

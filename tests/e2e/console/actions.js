@@ -254,10 +254,37 @@ run({
     }
     await t.click("Operations");
     const state = async () => (await v1("operations")).find(({ kind }) => kind === "rebalance")?.state;
-    await act(t, "Rebalance", null, "skewed", state, undefined, "running");
+    await act(t, "Rebalance", null, "pinned partitions?: skewed", state, undefined, "running");
     await act(t, "Pause", null, "no further moves", state, "running", "paused");
     await act(t, "Resume", null, "resumes", state, "paused", "running");
     await act(t, "Cancel", null, "reverts", state, "running", "cancelled");
+  },
+
+  async "a plan draws each node's load, and can spread the traffic"(t) {
+    await t.open("rebalance");
+    await t.fill({ what: { label: "traffic" } });
+    await t.click("Review");
+    await t.sees("Spreads the leaders of busy partitions");
+    const cells = (await t.rows()).slice(0, 3);
+    const row = /^Node \d,(\d+ → \d+,){2}\S+ \w+ → \S+ \w+,\d+% → \d+%,\S+ \w+\/s → \S+ \w+\/s$/;
+    for (const node of range(3)) assert.match(cells[node].join(), row);
+    const replicas = cells.flatMap((cell) => cell[1].split(" → ").map(Number));
+    const bars = t.page.locator(".loads td:nth-child(2) rect[class]");
+    const widths = await bars.evaluateAll((all) => all.map((bar) => bar.getAttribute("width")));
+    assert.deepEqual(widths, replicas.map((count) => `${Math.ceil((100 * count) / Math.max(...replicas))}%`));
+  },
+
+  async "pause and enable the automation, and unpin partitions"(t) {
+    const enabled = async () => (await v1("automation")).enabled;
+    const pins = async () => (await v1("pins")).length;
+    await t.open("operations");
+    await act(t, "Pause automation", null, "stops repairing", enabled, true, false);
+    await t.sees("paused", t.card("Automation"));
+    await act(t, "Enable automation", null, "rebuilds the replicas", enabled, false, true);
+    await t.card("Automation").getByText("6 pinned partitions").click();
+    await act(t, "Unpin", null, "partition skewed-0 again", pins, 6, 5);
+    await t.card("Automation").getByText("5 pinned partitions").click();
+    await act(t, "Unpin all", null, "5 partitions again", pins, 5, 0);
   },
 
   async "delete a topic"(t) {

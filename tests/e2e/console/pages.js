@@ -11,7 +11,7 @@ const PAGES = `topics topic?topic=orders records?topic=orders tail?topic=orders 
   group?group=billing queues queue?queue=emails queue?queue=emails.dead exchanges exchange?exchange=shop rafts operations
   connect produce?topic=orders redrive?queue=emails.dead&step=plan record?topic=blobs&offset=1 node?node=2 connections
   channels policies vhosts configs configure-topic?topic=orders create-queue set-policy publish cursors
-  cursor?stream=emails&cursor=audit transactions`.split(/\s+/);
+  cursor?stream=emails&cursor=audit transactions rebalance?step=plan`.split(/\s+/);
 let members;
 
 // One record for each partition, ten minutes old.
@@ -335,6 +335,7 @@ run({
       "set-policy?name=p&pattern=(&step=plan": "not a valid regular expression",
       "publish?key=emails&properties.priority=300&step=plan": "Invalid value .* for message property priority",
       "drain?node=9": "There is no node",
+      "unpin?topic=orders": "There is no such pinned partition",
     };
     for (const [path, text] of Object.entries(words)) {
       await eventually(async () => assert.match(await (await fetch(address(path))).text(), new RegExp(text), path));
@@ -387,5 +388,7 @@ run({
     await sees("a node or a leader did not respond");
     await click("Show partitions");
     await sees("node 3: down");
+    await click("Operations");
+    await sees("The repair of the replicas of node 3 waits because");
   },
 });

@@ -1,24 +1,27 @@
 //! Rebalances the cluster, drains nodes and steers operations.
 
 use maud::html;
+use model::balance::TRAFFIC_GAIN_PERCENT_MIN;
 use model::controller::OperationState;
 use node_cluster::{NodeReport, Rebalancing};
 
 use super::Field::Choice;
 use super::{Action, Step, paragraph};
 use crate::failure::{Failure, Result};
+use crate::pictures;
 use crate::request::Request;
-use crate::text::{bytes, counted, url};
-use crate::widgets::{moves, numbers, table};
+use crate::text::{counted, url};
+use crate::widgets::{ROWS, partition_link};
 
 const LEADERS_ONLY: &str = "leaders only";
+const TRAFFIC: &str = "traffic";
 
 pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "rebalance",
         title: "Rebalance",
         section: "operations",
-        fields: &[Choice("what", "Balance", &["replicas and leaders", LEADERS_ONLY])],
+        fields: &[Choice("what", "Balance", &["replicas and leaders", LEADERS_ONLY, TRAFFIC])],
         run: |request| Box::pin(rebalance(request)),
     },
     Action {
@@ -60,31 +63,36 @@ pub(super) const ACTIONS: &[Action] = &[
 
 async fn rebalance(request: &Request) -> Result<Step> {
     let cluster = request.operating()?;
-    let what = if request.text("what") == LEADERS_ONLY { Rebalancing::Leaders } else { Rebalancing::Replicas };
+    let what = match request.text("what") {
+        LEADERS_ONLY => Rebalancing::Leaders,
+        TRAFFIC => Rebalancing::Traffic,
+        _ => Rebalancing::Replicas,
+    };
     if request.is_confirmed() {
         return Ok(begun(cluster.rebalance(what).await?));
     }
+
     let plan = request.handles.cluster.planner().plan_rebalance(what).await;
-    let loads = html! {
-        @for (node, after) in &plan.after {
-            @let before = plan.before.get(node).copied().unwrap_or_default();
-            tr {
-                td { "Node " (node) }
-                (numbers(&[
-                    format!("{} → {}", before.leaders, after.leaders),
-                    format!("{} → {}", before.replicas, after.replicas),
-                    format!("{} → {}", bytes(before.bytes), bytes(after.bytes)),
-                ]))
+    let pins = &plan.overridden_pins;
+    Ok(Step::Plan(html! {
+        @if what == Rebalancing::Traffic {
+            p {
+                "Spreads the leaders of busy partitions, if that lowers the traffic of the busiest node by at least "
+                (TRAFFIC_GAIN_PERCENT_MIN) "%."
             }
         }
-    };
-    Ok(Step::Plan(html! {
-        p { "Moves " (counted(plan.moves.len() as u64, "partition")) " and copies " (bytes(plan.bytes())) "." }
-        @if let Some(stay) = plan.stays.first() {
-            p { (plan.stays.len()) " cannot be moved, for example " (stay.topic) "-" (stay.index) ": " (stay.why) "." }
+        @if !pins.is_empty() {
+            p.notice.warn {
+                "This plan moves " (counted(pins.len() as u64, "pinned partition")) ": "
+                @for (position, (topic, index)) in pins.iter().take(ROWS).enumerate() {
+                    @if position > 0 { ", " }
+                    (partition_link(topic, *index))
+                }
+                @if pins.len() > ROWS { " and others" }
+                "."
+            }
         }
-        (table(&["Node", "#Leaders", "#Replicas", "#Size"], "", loads))
-        (moves(&mut plan.moves.iter()))
+        (pictures::plan(&plan))
     }))
 }
 

@@ -6,6 +6,7 @@ use model::{GroupId, NodeId};
 use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::log::LogState;
 
+use super::automation;
 use crate::failure::Result;
 use crate::frame::Page;
 use crate::listing::{Key, Listing};
@@ -95,13 +96,15 @@ fn raft(request: &Request, state: &LogState) -> Markup {
     }
 }
 
-pub fn operations(request: &Request) -> Page {
+pub async fn operations(request: &Request) -> Result<Page> {
+    let overview = Box::pin(automation::overview(request)).await;
     let image = request.handles.image();
     let body = html! {
-        @if image.operations.is_empty() { div.card { p.empty { "No rebalance, move or drain has run recently." } } }
+        (overview)
+        @if image.operations.is_empty() { div.card { p.empty { "No operation has run recently." } } }
         @for one in image.operations.values().rev() { (operation(one)) }
     };
-    Page::live("operations", "Operations", button("rebalance?step=plan", "Rebalance"), body)
+    Ok(Page::live("operations", "Operations", button("rebalance?step=plan", "Rebalance"), body))
 }
 
 fn operation(operation: &Operation) -> Markup {
