@@ -3,6 +3,7 @@
 //! With a terminal a live view, otherwise (or with --plain) one JSON event a line, which scripts depend on.
 //! Invariant: no child outlives this process: each watches a pipe that ends with it.
 
+mod automation;
 mod checker;
 mod child;
 mod fleet;
@@ -75,8 +76,8 @@ pub struct Options {
     /// Port of node 1 for connections between nodes
     #[arg(long, default_value_t = PEER_PORT)]
     pub peer_port: u16,
-    /// Print events as JSON lines instead of showing the live view, and read the commands `kill ID`, `restart ID` and
-    /// `stop` from standard input
+    /// Print events as JSON lines instead of showing the live view, and read the commands `kill ID`, `restart ID`,
+    /// `add` and `stop` from standard input
     #[arg(long)]
     pub plain: bool,
     /// Apply this setting to every node
@@ -86,9 +87,13 @@ pub struct Options {
     setup: setup::Setup,
     #[arg(skip)]
     credentials: Option<secure::CredentialFiles>,
+    /// How many nodes an earlier run has added to the initial `nodes`.
+    #[arg(skip)]
+    added_nodes: u16,
 }
 
 impl Options {
+    /// The number of initial nodes, which bootstrap the cluster and have consecutive ports.
     fn nodes(&self) -> u16 {
         self.nodes.unwrap_or(NODES_DEFAULT)
     }
@@ -110,6 +115,11 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     let plain = options.plain || !std::io::stdout().is_terminal();
     if !options.ephemeral {
         options.nodes = nodes_to_start(&options)?;
+        let count = options.nodes();
+        if let Some(first_added) = (2..=count).find(|number| fleet::added_marker(&options.data, *number).exists()) {
+            options.nodes = Some(first_added - 1);
+            options.added_nodes = count - options.nodes();
+        }
     }
     options.setup.check(&options.set)?;
 
@@ -133,7 +143,7 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
                 candidates.each_mut().map(|ports| ports.find(|first| ports::are_free(*first, nodes)));
         }
         let mut fleet = Fleet::new(&options, home.path())?;
-        let result = if plain { plain::run(&mut fleet).await } else { view::run(&mut fleet, &options, &home).await };
+        let result = if plain { plain::run(&mut fleet).await } else { view::run(&mut fleet, &home).await };
         stop(fleet).await;
 
         let is_taken = |first| picks_ports && !ports::are_free(first, nodes);
@@ -143,7 +153,8 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// As many nodes as the user asks for, else as an earlier run or a restore has left in the data directory.
+/// As many nodes as the user asks for, else as an earlier run or a restore has left in the data directory. The
+/// options of an earlier run also start the nodes that were added during that run.
 fn nodes_to_start(options: &Options) -> anyhow::Result<Option<u16>> {
     let data = options.data.display();
     let mut found = None;
@@ -160,6 +171,9 @@ fn nodes_to_start(options: &Options) -> anyhow::Result<Option<u16>> {
     match (options.nodes, found) {
         (None, Some(found)) if found > NODES_MAX => {
             bail!("{data} has {found} nodes, and dev runs at most {NODES_MAX}: restore with --nodes {NODES_MAX}")
+        }
+        (Some(asked), Some(found)) if asked < found && fleet::added_marker(&options.data, asked + 1).exists() => {
+            return Ok(Some(found));
         }
         (Some(asked), Some(found)) if asked < found => {
             output::warn(format!("{data} has {found} nodes, and --nodes starts only {asked}"));

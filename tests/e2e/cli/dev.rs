@@ -6,7 +6,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use harness::{Cluster, Options, binary, free_ports};
+use harness::{Cluster, Node, Options, binary, free_ports};
+use serde_json::Value;
 
 use crate::{flotilla, ok};
 
@@ -84,6 +85,48 @@ fn data_is_there_after_a_restart_of_the_whole() {
     let mut lines: Vec<&str> = read.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["one", "three", "two"]);
+    cluster.stop();
+}
+
+fn automation(node: &Node) -> Value {
+    let address = node.admin.trim_start_matches("http://").parse().expect("an address");
+    serde_json::from_str(&harness::http::ask(address, "/v1/automation").1).expect("JSON")
+}
+
+#[test]
+fn an_added_node_gets_its_share_replaces_a_killed_node_and_starts_again() {
+    const LIMIT: Duration = Duration::from_secs(120);
+    let directory = tempfile::tempdir().expect("a folder");
+    let options = || Options { data: Some(directory.path().join("data")), ..Options::default() };
+    let mut cluster = Cluster::start(options());
+    let first = cluster.nodes[0].clone();
+    let delays = |node: &Node| ["repair_after_ms", "rebalance_after_ms"].map(|name| automation(node)[name].as_u64());
+    assert_eq!(delays(&first), [Some(10_000), Some(5_000)]);
+    ok(&["cluster", "config", "set", "rebalance.after.ms=2000", "--admin", &first.admin], "");
+    ok(&["topic", "create", "spread", "--partitions", "8", "-b", &first.kafka], "");
+    let replicas_on = |id: u32| {
+        let described = ok(&["topic", "describe", "spread", "-o", "json", "-b", &first.kafka], "");
+        let described: Value = serde_json::from_str(&described).expect("JSON");
+        let partitions = described["partitions"].as_array().expect("partitions");
+        partitions.iter().filter(|one| one["replicas"].as_array().expect("replicas").contains(&id.into())).count()
+    };
+
+    // The harness leaves no gap after the ports of node 3, so node 4 cannot use the next port numbers.
+    cluster.say("add");
+    let added: Node = serde_json::from_value(cluster.expect("added", LIMIT)).expect("a node");
+    assert_eq!(added.id, 4);
+    within(LIMIT, "node 4 has its share", || automation(&first)["status"] == "idle" && replicas_on(4) > 0);
+
+    cluster.kill(2);
+    within(LIMIT, "node 2 is repaired", || automation(&first)["status"] == "idle" && replicas_on(2) == 0);
+    assert_eq!([1, 3, 4].map(replicas_on), [8, 8, 8]);
+    ok(&["topic", "produce", "spread", "-b", &added.kafka], "kept\n");
+    cluster.stop();
+
+    let cluster = Cluster::start(options());
+    assert_eq!(cluster.nodes.len(), 4);
+    assert_eq!(delays(&cluster.nodes[3]), [Some(10_000), Some(2_000)]);
+    assert_eq!(ok(&["topic", "consume", "spread", "--exit", "-b", &cluster.nodes[3].kafka], ""), "kept\n");
     cluster.stop();
 }
 

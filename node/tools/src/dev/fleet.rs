@@ -1,20 +1,22 @@
 //! The cluster as a state machine: nodes that are up, down, starting or stopping, and the events that report changes.
 //! Owns the children. Invariant: each state change yields exactly one event; a child that dies by itself stays down.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context, ensure};
 use node_client::Client;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::child::{Child, Exit};
+use super::ports::AssignedPorts;
 use super::secure::CredentialFiles;
-use super::{Options, ports, ready};
-use crate::{DIRECTORY_REFUSED, credentials};
+use super::{NODES_MAX, Options, automation, ports, ready};
+use crate::{DIRECTORY_REFUSED, credentials, output};
 
 /// How long a node may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -51,6 +53,8 @@ pub enum Event {
         #[serde(skip_serializing_if = "Option::is_none")]
         credentials: Option<CredentialFiles>,
     },
+    /// A new node has joined the cluster, and is ready.
+    Added(Member),
     /// Killed as asked.
     Killed { id: u32 },
     /// Started again as asked, and ready.
@@ -77,6 +81,8 @@ pub enum Event {
 /// A command from the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
+    /// Start a new node, which joins the cluster.
+    Add,
     /// SIGKILL a node.
     Kill(u32),
     /// Start a node that is down; one that runs is stopped first.
@@ -109,6 +115,8 @@ struct Node {
     setup_port: Option<u16>,
     log: PathBuf,
     state: State,
+    /// Whether the node was added while the cluster ran, and has not been ready yet.
+    is_new: bool,
     child: Option<Child>,
 }
 
@@ -121,6 +129,7 @@ pub struct Fleet {
     options: Options,
     home: PathBuf,
     nodes: Vec<Node>,
+    ports: AssignedPorts,
     exits: mpsc::UnboundedSender<Exit>,
     exited: mpsc::UnboundedReceiver<Exit>,
     readies: mpsc::UnboundedSender<(u32, u32)>,
@@ -134,7 +143,9 @@ impl Fleet {
     pub fn new(options: &Options, home: &Path) -> anyhow::Result<Self> {
         let (exits, exited) = mpsc::unbounded_channel();
         let (readies, readied) = mpsc::unbounded_channel();
-        let mut nodes: Vec<Node> = (1..=options.nodes()).map(|id| describe(options, home, id)).collect();
+        let mut ports = AssignedPorts::default();
+        let numbers = 1..=options.nodes() + options.added_nodes;
+        let mut nodes: Vec<Node> = numbers.map(|number| describe(options, home, number, &mut ports)).collect();
         if options.setup.is_requested() {
             let setup_ports = ports::unused(nodes.len())?;
             for (node, port) in nodes.iter_mut().zip(setup_ports) {
@@ -148,7 +159,7 @@ impl Fleet {
         let started = Instant::now();
         let options = options.clone();
         let home = home.to_owned();
-        let mut fleet = Self { options, home, nodes, exits, exited, readies, readied, stopping: None, started };
+        let mut fleet = Self { options, home, nodes, ports, exits, exited, readies, readied, stopping: None, started };
         for index in 0..fleet.nodes.len() {
             fleet.spawn(index)?;
         }
@@ -193,7 +204,7 @@ impl Fleet {
                 // Record the exit, or stopping the fleet would wait for this child.
                 self.exit(&exit);
                 let is_refused = exit.status.as_ref().is_ok_and(|status| status.code() == Some(DIRECTORY_REFUSED.into()));
-                let hint = if is_refused { "\nIf the node was removed, start fewer nodes with --nodes." } else { "" };
+                let hint = if is_refused { self.removal_hint(exit.id) } else { String::new() };
                 anyhow::bail!("node {} exited before the cluster was ready; last lines of {}:\n{}{hint}", exit.id, log.display(), tail(&log));
             }
         }
@@ -205,21 +216,57 @@ impl Fleet {
         Ok(Event::Ready { nodes: self.members(), credentials: self.credentials().cloned() })
     }
 
+    /// Like [`Self::ready`], and also shortens the delays of automatic repairs and rebalances. A benchmark keeps the
+    /// defaults, because it starts its own rebalance.
+    pub(super) async fn ready_with_short_delays(&mut self) -> anyhow::Result<Event> {
+        let event = self.ready().await?;
+        let admin = self.nodes[0].member.admin.clone();
+        if let Err(error) = Box::pin(automation::shorten_delays(&admin)).await {
+            output::warn(format!("cannot shorten the delays of automatic repairs and rebalances: {error:#}"));
+        }
+        Ok(event)
+    }
+
+    fn removal_hint(&self, id: u32) -> String {
+        if id > u32::from(self.options.nodes()) {
+            format!("\nIf the node was removed, delete {}/node-{id}*.", self.home.display())
+        } else {
+            "\nIf the node was removed, start fewer nodes with --nodes.".to_owned()
+        }
+    }
+
     /// Starts one more node, which joins the cluster, and waits until it serves.
     pub async fn join(&mut self) -> anyhow::Result<()> {
-        let number = u16::try_from(self.nodes.len())? + 1;
-        self.nodes.push(describe(&self.options, &self.home, number));
-        self.spawn(self.nodes.len() - 1)?;
+        self.add()?;
         match self.next().await {
-            Some(Event::Restarted { id, .. }) if id == u32::from(number) => Ok(()),
-            event => anyhow::bail!("node {number} did not join: {event:?}"),
+            Some(Event::Added(_)) => Ok(()),
+            event => anyhow::bail!("node {} did not join: {event:?}", self.nodes.len()),
         }
+    }
+
+    fn add(&mut self) -> anyhow::Result<()> {
+        let number = u16::try_from(self.nodes.len())? + 1;
+        let data = self.home.join(format!("node-{number}"));
+        ensure!(self.stopping.is_none(), "the cluster is stopping");
+        ensure!(number <= NODES_MAX, "a dev cluster has at most {NODES_MAX} nodes");
+        ensure!(!data.exists(), "{} is left from an earlier node {number}: delete it first", data.display());
+
+        let marker = added_marker(&self.home, number);
+        std::fs::write(&marker, "").with_context(|| format!("cannot write {}", marker.display()))?;
+        let mut node = describe(&self.options, &self.home, number, &mut self.ports);
+        node.is_new = true;
+        if self.options.setup.is_requested() {
+            credentials::use_node_token(&node.member.admin, &data);
+        }
+        self.nodes.push(node);
+        self.spawn(self.nodes.len() - 1)
     }
 
     /// Starts carrying out an order; [`Fleet::next`] reports the outcome.
     pub fn order(&mut self, order: Order) -> Result<(), String> {
         match order {
             Order::Stop => self.stop(),
+            Order::Add => self.add().map_err(|error| format!("{error:#}"))?,
             Order::Kill(id) => {
                 let node = self.running(id)?;
                 node.state = State::Killing;
@@ -316,6 +363,9 @@ impl Fleet {
             return None;
         }
         node.state = State::Up;
+        if std::mem::take(&mut node.is_new) {
+            return Some(Event::Added(node.member.clone()));
+        }
         Some(Event::Restarted { id, pid })
     }
 
@@ -372,11 +422,21 @@ async fn await_deadline(deadline: Option<Instant>) {
     }
 }
 
-fn describe(options: &Options, home: &Path, number: u16) -> Node {
+/// The empty file which tells later runs that node `number` was added, and is not one of the initial nodes.
+pub fn added_marker(home: &Path, number: u16) -> PathBuf {
+    home.join(format!("node-{number}.added"))
+}
+
+fn describe(options: &Options, home: &Path, number: u16, ports: &mut AssignedPorts) -> Node {
     let setup = &options.setup;
-    let peer = loopback(options.peer_port + (number - 1));
-    let seeds: Vec<String> = (0..options.nodes()).map(|index| loopback(options.peer_port + index)).collect();
     let joins = number > options.nodes();
+    let mut assign = |ip: IpAddr, first: u16| {
+        let usual = first.saturating_add(number - 1);
+        if joins { ports.assign_free(ip, usual) } else { ports.assign(usual) }
+    };
+
+    let peer = loopback(assign(IpAddr::V4(Ipv4Addr::LOCALHOST), options.peer_port));
+    let seeds: Vec<String> = (0..options.nodes()).map(|index| loopback(options.peer_port + index)).collect();
     let seeds = if options.nodes() == 1 && !joins { String::new() } else { seeds.join(",") };
     // With seeds, 1 makes the node join a cluster and never start one.
     let expected = if joins { 1 } else { options.nodes() };
@@ -387,7 +447,7 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
         ("--peer", peer.clone()),
         ("--seeds", seeds),
         ("--bootstrap-expect", expected.to_string()),
-        ("--nodes-on-machine", options.nodes().max(number).to_string()),
+        ("--nodes-on-machine", (options.nodes() + options.added_nodes).max(number).to_string()),
     ];
     let mut arguments = vec!["server".to_owned(), "--parent-pipe".to_owned()];
     arguments.extend(flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
@@ -398,9 +458,9 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
     let scheme = if setup.secure { "https" } else { "http" };
     let mut settings = setup.insecure_settings();
     let mut listen = |name: &str, first: u16| {
-        let port = first + (number - 1);
+        let port = assign(setup.bind_ip(), first);
         arguments.extend([format!("--{name}"), SocketAddr::new(setup.bind_ip(), port).to_string()]);
-        settings.extend(setup.advertised(name, first, number).map(|address| format!("advertise.{name}={address}")));
+        settings.extend(setup.advertised(name, port, number).map(|address| format!("advertise.{name}={address}")));
         SocketAddr::new(setup.local_ip(), port).to_string()
     };
     let member = Member {
@@ -417,7 +477,7 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
     settings.extend(options.set.iter().map(|setting| setting_of(number, setting)));
     arguments.extend(settings.into_iter().flat_map(|setting| ["--set".to_owned(), setting]));
     let log = home.join(format!("node-{number}.log"));
-    Node { member, arguments, setup_port: None, log, state: State::Down, child: None }
+    Node { member, arguments, setup_port: None, log, state: State::Down, is_new: false, child: None }
 }
 
 /// The extra Kafka listeners are set with the ports of node 1, and the other nodes use the following ports.

@@ -14,7 +14,7 @@ pub async fn run(fleet: &mut Fleet) -> anyhow::Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let mut open = true;
     tokio::select! {
-        event = fleet.ready() => say(&event?)?,
+        event = fleet.ready_with_short_delays() => say(&event?)?,
         _ = terminate.recv() => order(fleet, "SIGTERM", Ok(Order::Stop))?,
         _ = interrupt.recv() => order(fleet, "SIGINT", Ok(Order::Stop))?,
     }
@@ -48,8 +48,9 @@ fn parse(line: &str) -> Result<Order, String> {
     match words[..] {
         ["kill", node] => id(node).map(Order::Kill),
         ["restart", node] => id(node).map(Order::Restart),
+        ["add"] => Ok(Order::Add),
         ["stop"] => Ok(Order::Stop),
-        _ => Err("known commands: kill ID, restart ID, stop".to_owned()),
+        _ => Err("known commands: kill ID, restart ID, add, stop".to_owned()),
     }
 }
 
@@ -68,6 +69,7 @@ mod tests {
     fn commands_are_understood_or_explained() {
         assert_eq!(parse(" kill 2 "), Ok(Order::Kill(2)));
         assert_eq!(parse("restart 1"), Ok(Order::Restart(1)));
+        assert_eq!(parse("add"), Ok(Order::Add));
         assert_eq!(parse("stop"), Ok(Order::Stop));
         assert_eq!(parse("kill two"), Err("a node number is expected, not \"two\"".to_owned()));
         assert!(parse("stop 1").is_err());
@@ -86,6 +88,7 @@ mod tests {
             nats: None,
         };
         let json = |event: &Event| serde_json::to_string(event).expect("serializes");
+        assert!(json(&Event::Added(member.clone())).starts_with(r#"{"event":"added","id":1,"pid":7,"kafka":"#));
         assert_eq!(
             json(&Event::Ready { nodes: vec![member], credentials: None }),
             r#"{"event":"ready","nodes":[{"id":1,"pid":7,"kafka":"127.0.0.1:9092","admin":"http://127.0.0.1:9640","peer":"127.0.0.1:9740","amqp":"127.0.0.1:5672"}]}"#

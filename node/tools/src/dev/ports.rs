@@ -1,6 +1,7 @@
-//! Names the process that holds a port the cluster needs. Without /proc the process stays unnamed.
+//! Checks the ports of the initial nodes, and finds free ports for added nodes. An error names the process that holds a
+//! port. Without /proc the process stays unnamed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -58,6 +59,23 @@ pub fn check(options: &Options) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!("ports are busy; stop the programs that use them, or choose other ports:{text}"))
+    }
+}
+
+/// The ports of all nodes. A node keeps its ports while it is down or still starting, although nothing listens on them.
+#[derive(Default)]
+pub struct AssignedPorts(BTreeSet<u16>);
+
+impl AssignedPorts {
+    pub fn assign(&mut self, port: u16) -> u16 {
+        self.0.insert(port);
+        port
+    }
+
+    /// Assigns `usual`, or the next higher port that is free. If there is none, the node reports that `usual` is busy.
+    pub fn assign_free(&mut self, ip: IpAddr, usual: u16) -> u16 {
+        let free = (usual..=u16::MAX).find(|port| !self.0.contains(port) && bind(ip, *port).is_ok());
+        self.assign(free.unwrap_or(usual))
     }
 }
 

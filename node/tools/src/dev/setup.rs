@@ -112,17 +112,17 @@ impl Setup {
         settings
     }
 
-    /// The advertised address of a listener of node `number`, where node 1 listens on the port `first`.
-    pub fn advertised(&self, listener: &str, first: u16, number: u16) -> Option<HostPort> {
+    /// The advertised address of a listener of node `number`, which is bound to `port`.
+    pub fn advertised(&self, listener: &str, port: u16, number: u16) -> Option<HostPort> {
         let Advertised { host, kafka_port } = self.advertise.clone()?;
-        let first = match (listener, kafka_port) {
-            ("kafka", Some(mapped)) => mapped,
+        let port = match (listener, kafka_port) {
+            ("kafka", Some(mapped)) => mapped.saturating_add(number - 1),
             // Commands inside a container must reach the admin ports. If Kafka's port is mapped, the other ports of the
             // host may belong to other servers.
             ("admin", _) | (_, Some(_)) => return None,
-            (_, None) => first,
+            (_, None) => port,
         };
-        Some(HostPort { host, port: first.saturating_add(number - 1) })
+        Some(HostPort { host, port })
     }
 
     /// The port that is mapped to the Kafka port of node 1.

@@ -1,10 +1,13 @@
-//! The live view: a table of the nodes, keys to kill and restart them, and what happened.
+//! The live view: a table of the nodes, keys to add, kill and restart them, what the automatic repair and balancing
+//! does, and what happened.
 
 use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
 
 use node_admin::views::Cluster;
+use node_cluster::{AutomationReport, Quorum};
+use serde::de::DeserializeOwned;
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
@@ -13,24 +16,24 @@ use super::checker::Checker;
 use super::fleet::{Event, Fleet, Member, Order, State};
 use super::secure::CredentialFiles;
 use super::window::Window;
-use super::{Home, Options};
+use super::{Home, automation};
 use crate::init::shell_word;
 use crate::output::bytes;
 use crate::{get, terminal};
 
 const REDRAW: Duration = Duration::from_millis(250);
-const KEYS: &str = "keys: [l]oad on/off  [k]ill the busiest node  [r]estart stopped nodes\n      [1-5] kill or restart that node  [q]uit\n";
+const KEYS: &str = "keys: [l]oad on/off  [k]ill the busiest node  [r]estart stopped nodes\n      [1-5] kill or restart that node  [a]dd a node  [q]uit\n";
 const HISTORY: usize = 8;
 /// How long the load runs before the first kill.
 const LOAD_LEAD: Duration = Duration::from_secs(2);
 
 /// Shows the cluster until the user quits.
-pub async fn run(fleet: &mut Fleet, options: &Options, home: &Home) -> anyhow::Result<()> {
+pub async fn run(fleet: &mut Fleet, home: &Home) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    eprintln!("starting {} nodes ...", options.nodes());
+    eprintln!("starting {} nodes ...", fleet.members().len());
     tokio::select! {
-        ready = fleet.ready() => drop(ready?),
+        ready = fleet.ready_with_short_delays() => drop(ready?),
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
     }
@@ -75,6 +78,9 @@ struct Screen {
     bootstrap: String,
     checker: Option<Checker>,
     cluster: Option<Cluster>,
+    /// The controller's voters, as last reported.
+    voters: Vec<u32>,
+    automation: Option<AutomationReport>,
     history: VecDeque<String>,
     window: Window,
     quitting: bool,
@@ -97,6 +103,8 @@ impl Screen {
             bootstrap: fleet.bootstrap(),
             checker: None,
             cluster: None,
+            voters: fleet.members().iter().map(|member| member.id).collect(),
+            automation: None,
             history: VecDeque::new(),
             window: Window::open()?,
             quitting: false,
@@ -115,6 +123,7 @@ impl Screen {
     fn tell(&mut self, event: &Event) {
         let text = match event {
             Event::Ready { .. } => return,
+            Event::Added(member) => format!("node {} has joined the cluster (pid {})", member.id, member.pid),
             Event::Killed { id } => format!("node {id} was killed by SIGKILL"),
             Event::Restarted { id, pid } => format!("node {id} is back and caught up (pid {pid})"),
             Event::Stopped { id } => format!("node {id} stopped"),
@@ -140,6 +149,7 @@ impl Screen {
                         self.order(Order::Restart(id), fleet);
                     }
                 }
+                b'a' => self.order(Order::Add, fleet),
                 b'l' => self.toggle_load(),
                 digit @ b'1'..=b'9' => {
                     let id = u32::from(digit - b'0');
@@ -202,11 +212,18 @@ impl Screen {
         let up = fleet.states().into_iter().filter(|(_, state)| *state == State::Up).map(|(id, _)| id);
         let up: Vec<u32> = up.collect();
         for member in fleet.members().into_iter().filter(|member| up.contains(&member.id)) {
-            let asked = tokio::time::timeout(REDRAW, get(&member.admin, "/v1/cluster")).await;
-            if let Some(cluster) = asked.ok().and_then(Result::ok).and_then(|answer| answer.json().ok()) {
-                self.cluster = Some(cluster);
-                return;
+            let Some(cluster) = fetch(&member.admin, "/v1/cluster").await else { continue };
+            self.cluster = Some(cluster);
+
+            let (quorum, report) = tokio::join!(
+                fetch::<Quorum>(&member.admin, "/v1/quorum"),
+                fetch::<AutomationReport>(&member.admin, "/v1/automation")
+            );
+            if let Some(quorum) = quorum {
+                self.voters = quorum.members.iter().filter(|one| one.votes).map(|one| one.node.0).collect();
             }
+            self.automation = report.or(self.automation.take());
+            return;
         }
     }
 
@@ -221,7 +238,8 @@ impl Screen {
     fn text(&self, fleet: &Fleet) -> String {
         let states = fleet.states();
         let running: Vec<u32> = states.iter().filter(|(_, state)| *state != State::Down).map(|(id, _)| *id).collect();
-        let has_majority = running.len() * 2 > states.len();
+        let running_voters = self.voters.iter().filter(|id| running.contains(id)).count();
+        let has_majority = running_voters * 2 > self.voters.len();
         let rows: Vec<_> = fleet
             .members()
             .iter()
@@ -247,14 +265,16 @@ impl Screen {
         let head = ["NODE", "STATE", "ROLE", "KAFKA", "AMQP", "ADMIN", "LEADS", "DISK", "PID"];
         let nodes = terminal::table(head, &rows, &["PID", "DISK", "ADMIN", "AMQP", "ROLE"]);
         let mut text = format!("{}\n\n{nodes}\n", self.headline);
+        if let Some(report) = self.automation.as_ref().filter(|_| has_majority) {
+            text += &format!("{}\n\n", automation::describe(report));
+        }
         match fleet.members().iter().find(|member| running.contains(&member.id)) {
             Some(member) if has_majority => text += &suggestions(member, fleet.credentials()),
             _ if self.quitting => {}
             _ => {
                 text += &format!(
-                    "NO MAJORITY: {} of {} nodes are up, so writes wait. Press r to restart the rest.\n\n",
-                    running.len(),
-                    rows.len()
+                    "NO MAJORITY: {running_voters} of {} voters are up, so writes wait. Press r to restart nodes.\n\n",
+                    self.voters.len()
                 )
             }
         }
@@ -264,6 +284,12 @@ impl Screen {
         }
         text + "\n"
     }
+}
+
+/// `None` if the node does not respond before the next redraw.
+async fn fetch<T: DeserializeOwned>(admin: &str, path: &str) -> Option<T> {
+    let response = tokio::time::timeout(REDRAW, Box::pin(get(admin, path))).await.ok()?.ok()?;
+    response.json().ok()
 }
 
 /// Commands with which to try the cluster.
