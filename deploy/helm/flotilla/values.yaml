@@ -1,5 +1,6 @@
 # See docs/kubernetes.md. Pod N is node N + 1.
-# After you add nodes, run `flotilla rebalance apply`. Before you remove a node, run `flotilla node decommission`.
+# To scale out, increase this number: new nodes join the cluster, and automatically get their share of the replicas.
+# Before you decrease it, run `flotilla node decommission` for each node that you remove.
 replicas: 3
 
 image:

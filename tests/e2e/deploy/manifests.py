@@ -3,17 +3,19 @@
 The metrics that the mounted rules and dashboard name are checked in node/base/src/metrics/tests.rs.
 """
 
+import json
 import os
 import re
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import yaml
 from common import DEPLOY, TIMEOUT_S, version
-from testbed import BINARY, WORK, get, run, session, succeeds, until
+from testbed import BINARY, WORK, Process, free_ports, get, run, session, succeeds, until
 
 SECRET = {
     "cluster.secret": "sixteen bytes or more",
@@ -267,7 +269,74 @@ def memory() -> None:
         assert settings(pod.command, pod.env)["limits.memory_bytes"] == expected, values
 
 
+def scaling_restarts_no_pod() -> None:
+    values = {"secure": True, "racks": ["a", "b", "c"], "external": {"enabled": True, "hostPattern": "k{ordinal}.test"}}
+    three = rendered(values=values)
+    for replicas in (4, 5, 6, 7):
+        scaled = rendered(values=values | {"replicas": replicas})
+        assert scaled.pop("StatefulSet/flotilla") == three["StatefulSet/flotilla"] | {"replicas": replicas}
+        assert all(three[name] == scaled[name] for name in three.keys() & scaled.keys())
+        assert scaled.keys() - three.keys() == {f"Service/flotilla-{ordinal}-external" for ordinal in range(3, replicas)}
+
+
+class LocalPods:
+    """Runs the commands of a release's pods on loopback. Each pod has its own ports, and a directory as its volume."""
+
+    PODS_MAX = 7
+    PORTS = ["9092", "5672", "9640", "9740"]
+
+    def __init__(self, name: str) -> None:
+        self.volumes = WORK / name
+        self.first_port = free_ports(self.PODS_MAX * len(self.PORTS))
+
+    def address(self, ordinal: int, port: str) -> str:
+        return f"127.0.0.1:{self.first_port + ordinal * len(self.PORTS) + self.PORTS.index(port)}"
+
+    def start(self, ordinals: range, replicas: int) -> list[Process]:
+        stateful_set = rendered(f"--set=replicas={replicas}")["StatefulSet/flotilla"]
+        return [self.start_pod(ordinal, Pod(ordinal, stateful_set)) for ordinal in ordinals]
+
+    def start_pod(self, ordinal: int, pod: Pod) -> Process:
+        def on_loopback(word: str) -> str:
+            word = word.replace("0.0.0.0", pod.host).replace("/var/lib/flotilla", str(self.volumes / str(ordinal)))
+            return re.sub(r"flotilla-(\d)\.[\w.-]+:(\d+)", lambda found: self.address(int(found[1]), found[2]), word)
+
+        return Process(pod.env["POD"], [on_loopback(word) for word in pod.command], pod.env | {"PATH": os.environ["PATH"]})
+
+    def cluster_id(self, ordinal: int, path: str) -> str:
+        """Waits until the pod responds on `path`. The id is empty while the pod belongs to no cluster."""
+        admin = f"http://{self.address(ordinal, '9640')}"
+        until(f"pod {ordinal} responds on {path}", lambda: get(admin + path))
+        return json.loads(until(f"pod {ordinal} names its cluster", lambda: get(admin + "/v1/cluster")))["cluster_id"]
+
+
+def new_pods_only_join(before: int, after: int) -> None:
+    """The new pods start while the old ones are down, which is their best chance to bootstrap a second cluster."""
+    pods = LocalPods(f"from-{before}-to-{after}")
+    old = pods.start(range(before), before)
+    [cluster_id] = {pods.cluster_id(ordinal, "/readyz") for ordinal in range(before)}
+    for process in old:
+        process.kill()
+
+    new = pods.start(range(before, after), after)
+    for _ in range(10):
+        assert {pods.cluster_id(ordinal, "/livez") for ordinal in range(before, after)} == {""}
+        time.sleep(0.2)
+
+    old = pods.start(range(before), after)
+    assert {pods.cluster_id(ordinal, "/readyz") for ordinal in range(after)} == {cluster_id}
+    for process in old + new:
+        process.kill()
+
+
+def scale_out() -> None:
+    scaling_restarts_no_pod()
+    for before, after in ((1, 3), (1, 5), (3, 7)):
+        new_pods_only_join(before, after)
+
+
 def chart() -> None:
+    scale_out()
     memory()
     notes_and_racks()
     external()

@@ -132,8 +132,11 @@ def grow_the_volumes() -> None:
 
 
 def scale_down_and_up() -> None:
-    assert "WARNING" not in upgrade("replicas=4")
+    pods = identities("pods")
+    notes = upgrade("replicas=4")
+    assert "WARNING" not in notes and "flotilla automation status" in notes, notes
     settle()
+    assert identities("pods").items() > pods.items(), "scaling out restarts no pod"
     assert [claim["spec"]["resources"]["requests"]["storage"] for claim in listed("pvc").values()] == ["50Gi"] * 4
     claims = identities("pvc")
     assert "delete pvc data-f-3" in upgrade("replicas=3")

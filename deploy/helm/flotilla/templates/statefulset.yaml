@@ -1,3 +1,5 @@
+{{- /* The first three pods are the seeds of every pod. A cluster is bootstrapped only if all seeds have empty volumes, so
+a new pod can only join. Nothing else in the pod template may depend on `replicas`, or scaling would restart the pods. */}}
 {{- $founders := min 3 .Values.replicas | int }}
 {{- $secret := .Values.secret | default .Release.Name }}
 {{- $storage := include "flotilla.storage" . | fromJson }}
