@@ -22,6 +22,7 @@ use model::named::Named;
 use model::{GroupId, PartitionIndex, limits};
 use node_base::config::log_targets::OPERATIONS as LOG_TARGET;
 use node_base::{Base, Error};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::Caller;
@@ -36,6 +37,9 @@ pub use report::{AutomationReport, AutomationStatus};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest delay between two attempts to plan a repair or a rebalance. Each attempt sends requests to all nodes.
 const PLAN_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a report that needed a plan is reused. A repair can lack disk space for days, and health checks and metrics
+/// must not ask all nodes for their sizes each time.
+const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// The limit on automatic copies changes in steps of this many bytes per second, because each change resets the limiter.
 const THROTTLE_STEP: u64 = 8 << 20;
 
@@ -46,11 +50,13 @@ pub struct Automation {
     observer: Observer,
     planner: Planner,
     operations: Operations,
+    /// The last report that needed a plan, with its time.
+    planned_report: Arc<Mutex<Option<(Instant, AutomationReport)>>>,
 }
 
 impl Automation {
     pub(crate) fn new(base: Arc<Base>, observer: Observer, planner: Planner, operations: Operations) -> Self {
-        Self { base, observer, planner, operations }
+        Self { base, observer, planner, operations, planned_report: Arc::default() }
     }
 
     /// Watches the other nodes, and starts repairs and rebalances while this node is the controller's leader. Never
@@ -80,8 +86,22 @@ impl Automation {
 
     /// Says what the automatic repair and balancing does now, or why it waits, as this node sees it.
     pub async fn report(&self) -> AutomationReport {
+        let image = self.base.image();
+        let seen = self.observer.observe(&image);
+        let situation = Situation::new(&image, &seen);
+        match situation.decide(None) {
+            Decision::NeedsFleet(_) => {}
+            decision => return AutomationReport::new(&image, &situation, decision),
+        }
+
+        let recent = self.planned_report.lock().clone().filter(|(at, _)| at.elapsed() < REPORT_LIFETIME);
+        if let Some((_, report)) = recent {
+            return report;
+        }
         let (image, seen, decision) = self.decide().await;
-        AutomationReport::new(&image, &Situation::new(&image, &seen), decision)
+        let report = AutomationReport::new(&image, &Situation::new(&image, &seen), decision);
+        *self.planned_report.lock() = Some((Instant::now(), report.clone()));
+        report
     }
 
     /// The partitions that automatic rebalances leave alone because an operator has placed them.

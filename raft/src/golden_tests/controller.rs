@@ -285,7 +285,7 @@ pub(super) fn migration_record() -> Migration {
 
 #[test]
 fn automation() {
-    fn pin(golden: &mut crate::golden::Golden, name: &str, command: &Automate) {
+    fn pin(golden: &mut super::Golden, name: &str, command: &Automate) {
         super::pin(golden, name, &Named(command.clone()));
     }
     check("7/automation", |golden| {
