@@ -60,7 +60,8 @@ pub enum Presence {
     Silent(Duration),
     /// Some node hears the node, or its replacement asks to join.
     Heard {
-        /// How long the node has run without a restart, a gap in its heartbeats or a failure. `None` if it does not work.
+        /// How long the node has run without a restart, a gap in its heartbeats or a failure. `None` if it does not
+        /// work.
         working_for: Option<Duration>,
         /// How long the node has also been neither slow, stopping nor cut off from another node.
         healthy_for: Option<Duration>,

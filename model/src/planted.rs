@@ -194,6 +194,8 @@ bugs! {
     AutomaticCopiesUnlimited = "a node receives any number of automatic copies at a time",
     CancelNotHeld = "the automation repeats at once what an operator has cancelled",
     AutomationIgnoresSwitch = "the automation moves replicas although it is disabled",
+    LostVoterDropped = "a voter of the controller that stays down loses its seat although no node can take it",
+    VotersGrowIntoOneRack = "the controller grows to five voters although three of them are in one rack",
 }
 
 impl Bug {

@@ -45,7 +45,8 @@ impl Situation<'_> {
         guard.or(slow_target.map(Guard::Unhealthy)).map(Restraint::Wait)
     }
 
-    /// How long each node that lacks its share has been healthy. A node that is not healthy waits for a later rebalance.
+    /// How long each node that lacks its share has been healthy. A node that is not healthy waits for a later
+    /// rebalance.
     fn healthy_newcomers(&self) -> BTreeMap<NodeId, Duration> {
         let mut newcomers = BTreeMap::new();
         for (node, presence) in &self.seen.nodes {

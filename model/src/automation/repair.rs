@@ -36,7 +36,8 @@ impl Situation<'_> {
         match self.check_repair(node) {
             // A decommission has taken over the node's replicas, or the operator expects the node to return.
             Err(Guard::Maintenance(_)) => Some(Restraint::Obsolete),
-            Ok(()) => None,
+            // The last moves of the repair itself have left no replica that needs a spare node.
+            Ok(()) | Err(Guard::NoSpareNode) => None,
             Err(guard) => Some(Restraint::Wait(guard)),
         }
     }
@@ -49,8 +50,8 @@ impl Situation<'_> {
         self.check_hold(self.image.automation().repair_cancelled_ms)
     }
 
-    /// Checks the guards that need an operator before those that only need time, so that health names a lasting obstacle
-    /// as soon as the node is down.
+    /// Checks the guards that need an operator before those that only need time, so that health names a lasting
+    /// obstacle as soon as the node is down.
     fn check_repair(&self, node: NodeId) -> Result<(), Guard> {
         if self.image.duty(node).is_some() && !planted::is(Bug::RepairOfDrainedNode) {
             return Err(Guard::Maintenance(node));

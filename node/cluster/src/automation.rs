@@ -40,7 +40,8 @@ const PLAN_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a report that needed a plan is reused. A repair can lack disk space for days, and health checks and metrics
 /// must not ask all nodes for their sizes each time.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
-/// The limit on automatic copies changes in steps of this many bytes per second, because each change resets the limiter.
+/// The limit on automatic copies changes in steps of this many bytes per second, because each change resets the
+/// limiter.
 const THROTTLE_STEP: u64 = 8 << 20;
 
 /// Starts repairs when a node stays down, and rebalances when a node has joined. Clones share all state.

@@ -462,7 +462,7 @@ impl Operations {
 
     fn target_state(&self, node: NodeId, disks: &BTreeMap<NodeId, DiskSpace>) -> TargetState {
         let is_given_up_early = planted::is(Bug::PausedTargetGivenUp) && self.base.router.is_given_up(node);
-        if self.base.router.is_silent_for(node, TARGET_TIMEOUT) || is_given_up_early {
+        if self.base.router.silence(node) >= Some(TARGET_TIMEOUT) || is_given_up_early {
             TargetState::Lost
         } else if self.base.router.is_given_up(node) || self.base.verdicts().of(node).has_failed() {
             TargetState::Down

@@ -18,7 +18,9 @@ async fn a_plan_that_does_not_fit_is_rejected_with_the_figures() {
     let nodes = world.found().await;
     let brokers: Vec<&NodeHandles> = nodes.iter().map(Node::handles).collect();
     topic(&brokers, "t", 4, 3).await;
+    // The disk is as large as the others, and would get an equal share.
     world.disks[&4].set_capacity(FREE_BYTES);
+    world.disks[&4].set_reclaimable(world.disks[&1].free_bytes(), false);
     let _fourth = join_fourth(&world, &nodes).await;
 
     let admin = operating(&brokers[0].cluster);

@@ -9,6 +9,7 @@ mod loss_repaired;
 mod plan_reached;
 mod reserve_kept;
 pub mod runbook_heals;
+mod voters_kept;
 pub mod writes_survive;
 
 use super::world::{Exit, World};
@@ -18,6 +19,7 @@ use intact_serves::IntactServes;
 use loss_repaired::LossRepaired;
 use plan_reached::PlanReached;
 use reserve_kept::ReserveKept;
+use voters_kept::VotersKept;
 
 /// The checkers that see every tick. Each returns at once unless something that concerns it has changed.
 #[derive(Default)]
@@ -28,6 +30,7 @@ pub struct Observers {
     steps: AutomaticSteps,
     guards: GuardsHold,
     repairs: LossRepaired,
+    voters: VotersKept,
 }
 
 impl Observers {
@@ -38,5 +41,6 @@ impl Observers {
         let steps = self.steps.look(world);
         self.guards.look(world, &steps);
         self.repairs.look(world);
+        self.voters.look(world);
     }
 }

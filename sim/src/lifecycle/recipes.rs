@@ -4,7 +4,10 @@ use model::planted::Bug;
 
 use super::action::{Action, Delays, Outage};
 use super::scenarios::{AT_ONCE, DURING_MOVES, Generator};
+use super::tuning::{THROTTLE_BYTES_PER_SECOND, TRICKLE_BYTES_PER_SECOND};
 use crate::schedule::Schedule;
+
+const TRICKLE: Action = Action::Throttle { bytes_per_second: TRICKLE_BYTES_PER_SECOND };
 
 /// `None` if `bug` belongs to the ordinary simulation.
 pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
@@ -61,12 +64,12 @@ pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
                 generator.then_for(AT_ONCE, 12_000..13_000, Action::Outage { node, cause: Outage::Kill });
             }
         }
-        _ => return repair_schedule(bug, seed).or_else(|| rebalance_schedule(bug, seed)),
+        _ => return repair_schedule(bug, seed).or_else(|| rebalance_or_voter_schedule(bug, seed)),
     }
     Some(generator.finish())
 }
 
-/// A cluster with short delays, and with links so slow that an automatic operation takes many seconds.
+/// A cluster with slow links, in which the automation begins after a few seconds.
 fn automated(seed: u64, nodes: u32) -> Generator {
     let mut generator = Generator::new(seed, nodes);
     generator.layout.delays = Some(Delays { repair_ms: 8_000, rebalance_ms: 8_000 });
@@ -75,7 +78,7 @@ fn automated(seed: u64, nodes: u32) -> Generator {
 }
 
 fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
-    let needs_five = matches!(bug, Bug::RepairInMassFailure | Bug::RepairDropsRack);
+    let needs_five = matches!(bug, Bug::RepairIgnoresWitnesses | Bug::RepairInMassFailure | Bug::RepairDropsRack);
     let mut generator = automated(seed, if needs_five { 5 } else { 4 });
     let lose = Action::Lose { node: 3 };
     let kill = |node| Action::Outage { node, cause: Outage::Kill };
@@ -83,7 +86,9 @@ fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
     match bug {
         Bug::RepairWithoutDelay => generator.then_for(9_000..9_500, 5_000..5_500, kill(3)),
         Bug::RepairIgnoresWitnesses => {
-            generator.then_for(AT_ONCE, 16_000..17_000, Action::Split { nodes: vec![3], from: vec![1, 2] });
+            // The only witness is drained, or it would take over the controller.
+            generator.then_for(AT_ONCE, 22_000..23_000, Action::Drain { node: 5, force: false });
+            generator.then_for(3_000..3_500, 16_000..17_000, Action::Split { nodes: vec![3], from: vec![1, 2, 4] });
         }
         Bug::RepairCountsLeaderlessTime => {
             // The delay must exceed the minute for which the returned nodes prevent the repair anyway.
@@ -106,11 +111,12 @@ fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
             generator.then(4_000..5_000, lose);
         }
         Bug::RepairOutlivesOutage => {
-            generator.then(AT_ONCE, Action::Throttle);
+            generator.then(AT_ONCE, TRICKLE);
             generator.then_for(AT_ONCE, 10_000..10_500, kill(3));
+            generator.then_for(AT_ONCE, 26_000..27_000, Action::Wait);
         }
         Bug::RepairIgnoresReplacement => {
-            generator.then(AT_ONCE, Action::Throttle);
+            generator.then(AT_ONCE, TRICKLE);
             generator.then(AT_ONCE, lose);
             generator.then(10_000..10_500, Action::Join { node: 3, reuses_address: true });
         }
@@ -124,7 +130,7 @@ fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
         }
         Bug::AutomaticCopiesUnlimited => generator.then(AT_ONCE, lose),
         Bug::CancelNotHeld => {
-            generator.then(AT_ONCE, Action::Throttle);
+            generator.then(AT_ONCE, TRICKLE);
             generator.then(AT_ONCE, lose);
             generator.then(10_000..10_500, Action::Cancel);
         }
@@ -138,15 +144,23 @@ fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
     Some(generator.finish())
 }
 
-fn rebalance_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
+fn rebalance_or_voter_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
     let mut generator = automated(seed, if bug == Bug::RebalanceRepeats { 4 } else { 3 });
     let join = Action::Join { node: 4, reuses_address: false };
 
     match bug {
+        Bug::LostVoterDropped => generator.then(AT_ONCE, Action::Lose { node: 3 }),
+        Bug::VotersGrowIntoOneRack => {
+            generator.layout.racks = 3;
+            generator.then(AT_ONCE, join);
+            generator.then(AT_ONCE, Action::Join { node: 7, reuses_address: false });
+        }
         Bug::RebalanceWithoutDelay => generator.then(AT_ONCE, join),
         Bug::RebalanceBesideUnhealthyNode => {
+            generator.layout.delays = Some(Delays { repair_ms: 30_000, rebalance_ms: 8_000 });
+            generator.then(AT_ONCE, Action::Throttle { bytes_per_second: THROTTLE_BYTES_PER_SECOND });
             generator.then(AT_ONCE, join);
-            generator.then_for(5_000..5_500, 6_000..6_500, Action::Outage { node: 2, cause: Outage::Kill });
+            generator.then_for(12_400..12_600, 14_000..14_500, Action::Outage { node: 2, cause: Outage::Kill });
         }
         Bug::RebalanceFillsDisk => {
             generator.then(AT_ONCE, join);

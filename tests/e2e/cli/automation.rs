@@ -12,6 +12,7 @@ fn json_of(shell: &Shell, line: &str) -> Value {
 fn a_pause_is_shown_until_the_automation_is_enabled() {
     let shell = Shell::start(1);
     shell.out("flotilla topic create orders -p 2; flotilla cluster config set repair.after.ms=5000");
+    shell.out("flotilla cluster config set rebalance.after.ms=600000");
     shell.says("flotilla automation status | tr -s ' '", "enabled yes\nstatus idle: ");
     shell.says("flotilla automation status | tr -s ' '", "repair after 5 seconds\nrebalance after 10 minutes\n");
 

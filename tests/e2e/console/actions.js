@@ -22,7 +22,7 @@ async function act({ page, click, fill }, name, fields, plan, read, before, afte
     assert.match(await page.innerText(".action"), new RegExp(`^What will happen.*${plan}`, "s"));
     await becomes(read, before);
     await page.click("button[value=do]");
-    assert.equal(await page.getAttribute(".action .notice", "role"), "status");
+    assert.equal(await page.getAttribute(".action .notice:not(.warn)", "role"), "status");
   });
   await click("Continue");
   await becomes(read, after);

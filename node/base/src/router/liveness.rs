@@ -190,12 +190,7 @@ impl Router {
     /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released, and not
     /// only towards this node. Only the silence counts, even if the node has [`Liveness::Ended`].
     pub fn is_gone(&self, node: NodeId) -> bool {
-        self.is_silent_for(node, GONE)
-    }
-
-    /// Whether neither this node nor any other has heard `node` for `time`. Counts from this node's start at most.
-    pub fn is_silent_for(&self, node: NodeId, time: Duration) -> bool {
-        self.silence(node).is_some_and(|silence| silence >= time)
+        self.silence(node) >= Some(GONE)
     }
 
     /// How long neither this node nor any other has heard `node`; `None` while any node does. Counts from this node's

@@ -47,7 +47,8 @@ struct History {
     controller: Option<LedPeriod>,
 }
 
-/// Watches the other nodes' heartbeats, to tell for how long each node has been down or healthy. Clones share all state.
+/// Watches the other nodes' heartbeats, to tell for how long each node has been down or healthy. Clones share all
+/// state.
 #[derive(Clone)]
 pub(crate) struct Observer {
     base: Arc<Base>,

@@ -150,7 +150,8 @@ impl Planner {
         sizes
     }
 
-    /// Computes the reassignments that spread replicas, leaders or traffic evenly over the nodes, without starting them.
+    /// Computes the reassignments that spread replicas, leaders or traffic evenly over the nodes, without starting
+    /// them.
     pub async fn plan_rebalance(&self, what: Rebalancing) -> Plan {
         let (mut fleet, traffic) = tokio::join!(self.lasting_fleet(), self.base.call_all(Traffic {}));
         let traffic: BTreeMap<GroupId, u64> = traffic.into_iter().flatten().collect();
@@ -260,8 +261,8 @@ impl Planner {
         risks
     }
 
-    /// Describes each partition that an automatic operation is copying by its original replicas. Those form its majority
-    /// until the new replicas have caught up.
+    /// Describes each partition that an automatic operation is copying by its original replicas. Those form its
+    /// majority until the new replicas have caught up.
     fn restore_voters(&self, image: &Image, fleet: &mut Fleet) {
         let copying = automatic_copies(image);
         for piece in &mut fleet.pieces {

@@ -1,7 +1,7 @@
 //! Measures how many bytes per second are written to each partition, as an average over ten minutes.
 //!
 //! Every replica samples the total bytes that its log has ever received, so a new leader already knows the average. A
-//! replica that is catching up would measure its copy instead of the clients' writes, and therefore starts again.
+//! replica takes no sample while it catches up, or it would measure its copy instead of the clients' writes.
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,21 +35,25 @@ impl TrafficMeter {
 
     /// Samples each local partition's written bytes once a minute. Call it every second, to catch new partitions early.
     pub(crate) fn sample(&self) {
+        let locals = self.base.router.locals();
+        let now = Instant::now();
         let mut samples = self.samples.lock();
-        let mut previous = std::mem::take(&mut *samples);
-        for local in self.base.router.locals() {
-            let group = local.group();
-            if !local.role().is_leader && self.base.router.behind(group).contains(&self.base.node_id()) {
-                continue;
-            }
+        if samples.len() > locals.len() {
+            samples.retain(|group, _| self.base.router.local(*group).is_some());
+        }
 
-            let mut history = previous.remove(&group).unwrap_or_default();
-            if history.back().is_none_or(|last| last.at.elapsed() >= SAMPLE_INTERVAL) && is_voter(&local) {
-                history.extend(written_bytes(&local).map(|written_bytes| Sample { at: Instant::now(), written_bytes }));
+        for local in locals {
+            let history = samples.entry(local.group()).or_default();
+            if history.back().is_none_or(|last| now - last.at >= SAMPLE_INTERVAL) && self.is_in_sync(&local) {
+                history.push_back(Sample { at: now, written_bytes: written_bytes(&local) });
                 history.drain(..history.len().saturating_sub(SAMPLES));
             }
-            samples.insert(group, history);
         }
+    }
+
+    fn is_in_sync(&self, local: &LocalPartition) -> bool {
+        let is_voter = local.raft().status_now().voters.contains(&local.raft().replica());
+        is_voter && !self.base.router.behind(local.group()).contains(&self.base.node_id())
     }
 
     /// The bytes written per second to each partition that this node leads.
@@ -61,7 +65,7 @@ impl TrafficMeter {
 
     /// A partition's average write rate in bytes per second, or `None` until its replica on this node has been sampled.
     pub(crate) fn bytes_per_second(&self, local: &LocalPartition) -> Option<u64> {
-        let written_bytes = written_bytes(local)?;
+        let written_bytes = written_bytes(local);
         let samples = self.samples.lock();
         let oldest = samples.get(&local.group())?.front()?;
         let seconds = oldest.at.elapsed().as_secs_f64().max(1.0);
@@ -69,11 +73,7 @@ impl TrafficMeter {
     }
 }
 
-fn is_voter(local: &LocalPartition) -> bool {
-    local.raft().status_now().voters.contains(&local.raft().replica())
-}
-
-/// The total bytes ever written to a partition's log. `None` for `__consumer_offsets`, which stores no records.
-fn written_bytes(local: &LocalPartition) -> Option<u64> {
-    local.raft().partition(|machine| machine.state().log_bytes)
+/// Always 0 for a partition of `__consumer_offsets`, which stores no records.
+fn written_bytes(local: &LocalPartition) -> u64 {
+    local.raft().partition(|machine| machine.state().log_bytes).unwrap_or(0)
 }

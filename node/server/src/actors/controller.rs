@@ -124,7 +124,7 @@ pub(super) fn publish_image(context: &Context, image: Arc<Image>) {
 fn fitness(group: &raft::Group, router: &Router, image: &Image, replica: ReplicaId) -> Fitness {
     let node = replica.node();
     let policy = Policy::of(image);
-    if policy.is_enabled && router.is_silent_for(node, policy.settling_time()) {
+    if policy.is_enabled && router.silence(node) >= Some(policy.settling_time()) {
         return Fitness::Lost;
     }
 

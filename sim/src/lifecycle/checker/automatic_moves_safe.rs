@@ -1,4 +1,4 @@
-//! C7: an automatic move keeps the number of its partition's replicas and racks. A repair replaces only the lost node,
+//! C8: an automatic move keeps the number of its partition's replicas and racks. A repair replaces only the lost node,
 //! and a rebalance moves no pinned partition. A node receives at most two automatic copies at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use model::controller::{Image, Operation, OperationKind};
 
 use crate::lifecycle::world::World;
 
-const NAME: &str = "C7 AutomaticMovesSafe";
+const NAME: &str = "C8 AutomaticMovesSafe";
 const COPIES_PER_NODE_MAX: usize = 2;
 
 /// Something that the automation has just done.

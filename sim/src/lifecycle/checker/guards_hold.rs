@@ -1,4 +1,4 @@
-//! C8: the automation starts no operation and no move against one of its guards. In particular, no outage shorter than
+//! C9: the automation starts no operation and no move against one of its guards. In particular, no outage shorter than
 //! `repair.after.ms` copies anything, and a rebalance needs a new or returned node.
 //!
 //! The product learns of a change with a delay, so a step breaks this promise only if the *prohibition* that it ignores
@@ -16,7 +16,7 @@ use super::automatic_moves_safe::Step;
 use crate::lifecycle::tuning::{CONTROLLER_OUTAGE, POLL_INTERVAL, REACTION_TIME, SILENCE_TOLERANCE};
 use crate::lifecycle::world::World;
 
-const NAME: &str = "C8 GuardsHold";
+const NAME: &str = "C9 GuardsHold";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Prohibition {

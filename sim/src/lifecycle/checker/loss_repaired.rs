@@ -1,4 +1,4 @@
-//! C9: if one node is lost, the others are healthy and no operator intervenes, the cluster rebuilds every replica of
+//! C10: if one node is lost, the others are healthy and no operator intervenes, the cluster rebuilds every replica of
 //! that node for which another node has room.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use crate::lifecycle::operator::THROTTLE_KEY;
 use crate::lifecycle::tuning::{AMPLE_SPARE_KIB, REPAIR_TIMEOUT, RETRY_INTERVAL};
 use crate::lifecycle::world::World;
 
-const NAME: &str = "C9 LossRepaired";
+const NAME: &str = "C10 LossRepaired";
 
 /// A lost node whose replicas could be rebuilt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

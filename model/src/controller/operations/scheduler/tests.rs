@@ -343,7 +343,7 @@ fn an_automatic_move_yields_to_an_older_or_newer_manual_operation() {
     for (mut world, automatic, manual) in [(older, 2, 1), (newer, 1, 2)] {
         assert_eq!(world.started(automatic), [1]);
         assert_eq!(world.started(manual), [0]);
-        let note = "1 partition(s) were left alone because an operator took over: t-0";
+        let note = "1 partition(s) were left to a manual operation or a later plan: t-0";
         assert_eq!(world.run(automatic), Standing::Complete(note.to_owned()));
         assert_eq!([4, 5].map(|node| world.replicas_on(node)), [1, 1]);
         assert_eq!(world.machine.image().automation().rebalance_cancelled_ms, None);

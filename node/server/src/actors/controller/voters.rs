@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::automation::Policy;
 use model::balance::RackLayout;
 use model::controller::{Duty, Image};
+use model::planted::{self, Bug};
 use model::{NodeId, ReplicaId};
 use raft::Goal;
 
@@ -94,6 +95,9 @@ impl Selection<'_> {
         let lost = voters.iter().find(|voter| (self.fitness)(**voter) == Fitness::Lost)?;
         let mut others = voters.clone();
         others.remove(lost);
+        if planted::is(Bug::LostVoterDropped) {
+            return Some(others);
+        }
         let healthy = self.candidates.iter().filter(|learner| (self.fitness)(**learner) == Fitness::Healthy);
         healthy.map(|learner| with(&others, *learner)).min_by_key(|option| self.crowding(option))
     }
@@ -103,7 +107,9 @@ impl Selection<'_> {
         let mut grown = voters.clone();
         self.fill(&mut grown, VOTERS_MAX);
         let are_healthy = grown.iter().all(|voter| (self.fitness)(*voter) == Fitness::Healthy);
-        let keeps_tolerance = self.survives_rack_loss(&grown) || !self.layout.can_spread(VOTERS, nodes);
+        let keeps_tolerance = self.survives_rack_loss(&grown)
+            || !self.layout.can_spread(VOTERS, nodes)
+            || planted::is(Bug::VotersGrowIntoOneRack);
         (grown.len() == VOTERS_MAX && are_healthy && keeps_tolerance).then_some(grown)
     }
 
