@@ -98,6 +98,8 @@ pub enum Guard {
     Disabled,
     /// An operator has cancelled the last such operation. The hold ends after this time.
     Cancelled(Duration),
+    /// The last such operation, which has this id, has failed. The next attempt follows after this time.
+    Failed(u64, Duration),
     /// An operator has paused the operation with this id.
     Paused(u64),
     /// `repair.after.ms` or `rebalance.after.ms` ends after this time.
@@ -135,7 +137,8 @@ pub enum Decision {
     Start(Task, Vec<Move>),
     /// Cancel the automatic rebalance with this id, because the node needs a repair.
     Preempt(u64, NodeId),
-    /// Cancel the paused repair with this id, because its node has returned. It would prevent all later repairs.
+    /// Cancel the repair with this id, because its node has returned or is being replaced. The remaining copies could
+    /// take hours, and would keep the replacement from joining and later repairs from starting.
     Abandon(u64, NodeId),
     /// The automatic operation with this id is in progress.
     Running(u64),
@@ -164,11 +167,12 @@ impl<'a> Situation<'a> {
     /// Decides what the automation does next. Pass a `fleet` only after [`Decision::NeedsFleet`].
     pub fn decide(&self, fleet: Option<&Fleet>) -> Decision {
         let running = self.image.open_operations().find(|operation| operation.kind.is_automatic());
-        if let Some(paused) = running.filter(|operation| operation.state == OperationState::Paused)
-            && let OperationKind::Repair(node) = paused.kind
+        if let Some(repair) = running
+            && let OperationKind::Repair(node) = repair.kind
             && self.silence(node).is_none()
+            && !planted::is(Bug::RepairOutlivesOutage)
         {
-            return Decision::Abandon(paused.id, node);
+            return Decision::Abandon(repair.id, node);
         }
 
         match (running, self.decide_repair(fleet)) {
@@ -220,6 +224,18 @@ impl<'a> Situation<'a> {
         match age_ms.filter(|age_ms| age_ms.abs() < CANCEL_HOLD_MS && !planted::is(Bug::CancelNotHeld)) {
             Some(age_ms) => Err(Guard::Cancelled(Duration::from_millis((CANCEL_HOLD_MS - age_ms).unsigned_abs()))),
             None => Ok(()),
+        }
+    }
+
+    /// A new plan right after a failure would probably fail in the same way, so `delay` begins again.
+    fn check_last_failure(&self, kind: OperationKind, delay: Duration) -> Result<(), Guard> {
+        let last = self.image.operations.values().rev().find(|operation| operation.kind == kind);
+        let failed = last.filter(|operation| operation.state == OperationState::Failed);
+        let age =
+            failed.map(|operation| Duration::from_millis((self.seen.now_ms - operation.changed_ms).unsigned_abs()));
+        match failed.zip(age) {
+            Some((operation, age)) if age < delay => Err(Guard::Failed(operation.id, delay - age)),
+            _ => Ok(()),
         }
     }
 

@@ -68,6 +68,7 @@ impl Situation<'_> {
         if youngest < self.policy.rebalance_after && !planted::is(Bug::RebalanceWithoutDelay) {
             return Err(Guard::Delay(self.policy.rebalance_after - youngest));
         }
+        self.check_last_failure(OperationKind::AutomaticRebalance, self.policy.rebalance_after)?;
         self.check_calm()?;
         self.manual_operations().next().map_or(Ok(()), |operation| Err(Guard::ManualOperation(operation.id)))
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::{Decision, Guard, Presence, Restraint, Situation, Task};
 use crate::balance::{self, Fleet};
+use crate::controller::OperationKind;
 use crate::ids::NodeId;
 use crate::planted::{self, Bug};
 
@@ -47,6 +48,7 @@ impl Situation<'_> {
     fn check_repair_start(&self, node: NodeId) -> Result<(), Guard> {
         self.check_repair(node)?;
         self.check_single_failure(node, self.policy.settling_time())?;
+        self.check_last_failure(OperationKind::Repair(node), self.policy.repair_after)?;
         self.check_hold(self.image.automation().repair_cancelled_ms)
     }
 

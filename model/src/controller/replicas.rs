@@ -228,7 +228,7 @@ fn alter_partition(
 
             // Exclude the partition from automatic rebalances if a Kafka client chose its nodes, unless the replication
             // factor changes. Only such a client's request lacks the assignment's expected version (`revision`).
-            if change.revision.is_none() && count == known {
+            if change.revision.is_none() && count == known && count == partition.wanted().count() {
                 change_automation(image, |state| state.pins.extend([partition.group]));
             }
 

@@ -36,15 +36,20 @@ pub struct Levelling {
     /// Spread the leaders of busy partitions, without copying data. Cannot be combined with `leaders_only`.
     #[serde(default)]
     traffic: bool,
+    /// Follow the rules of an automatic rebalance: skip pinned partitions, and fill no disk beyond 80%. Cannot be
+    /// combined with the other fields.
+    #[serde(default)]
+    as_automatic: bool,
 }
 
 impl Levelling {
     fn rebalancing(&self) -> Result<Rebalancing, Problem> {
-        match (self.leaders_only, self.traffic) {
-            (false, false) => Ok(Rebalancing::Replicas),
-            (true, false) => Ok(Rebalancing::Leaders),
-            (false, true) => Ok(Rebalancing::Traffic),
-            (true, true) => Err(Problem::unprocessable("set only one of the fields `leaders_only` and `traffic`")),
+        match (self.leaders_only, self.traffic, self.as_automatic) {
+            (false, false, false) => Ok(Rebalancing::Replicas),
+            (true, false, false) => Ok(Rebalancing::Leaders),
+            (false, true, false) => Ok(Rebalancing::Traffic),
+            (false, false, true) => Ok(Rebalancing::AsAutomatic),
+            _ => Err(Problem::unprocessable("set only one of the fields `leaders_only`, `traffic` and `as_automatic`")),
         }
     }
 }

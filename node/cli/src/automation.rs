@@ -52,7 +52,8 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
         Verb::Pause => post(address, "/v1/automation", &json!({ "enabled": false })).await?,
         Verb::Enable { yes, pin_existing } => {
             if !yes && needs_confirmation(address).await? {
-                let plan: PlanView = post(address, "/v1/rebalance/plan", &json!({})).await?.json()?;
+                let plan: PlanView =
+                    post(address, "/v1/rebalance/plan", &json!({ "as_automatic": true })).await?.json()?;
                 print(format, &plan, show_plan)?;
                 note(CONFIRMATION);
                 return Ok(ExitCode::SUCCESS);

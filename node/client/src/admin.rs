@@ -12,7 +12,7 @@ use wire::kafka::messages::delete_topics::DeleteTopicState;
 use wire::kafka::messages::describe_configs::DescribeConfigsResource;
 use wire::kafka::messages::describe_log_dirs::DescribeLogDirsResult;
 use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
-use wire::kafka::messages::list_partition_reassignments::OngoingPartitionReassignment;
+use wire::kafka::messages::list_partition_reassignments::OngoingTopicReassignment;
 use wire::kafka::messages::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DescribeConfigsRequest, DescribeLogDirsRequest, IncrementalAlterConfigsRequest,
@@ -156,13 +156,12 @@ impl Client {
         Ok(response.results)
     }
 
-    /// The partitions of a topic that are being reassigned.
-    pub async fn reassignments(&self, name: &str) -> Result<Vec<OngoingPartitionReassignment>, Error> {
+    /// The partitions that are being reassigned, by topic.
+    pub async fn reassignments(&self) -> Result<Vec<OngoingTopicReassignment>, Error> {
         let request = ListPartitionReassignmentsRequest { topics: None, timeout_ms: TIMEOUT_MS, ..Default::default() };
         let response = self.call(&request, |response| code(response.error_code)).await?;
         Error::check(response.error_code)?;
-        let topic = response.topics.into_iter().find(|topic| topic.name.as_str() == name);
-        Ok(topic.map(|topic| topic.partitions).unwrap_or_default())
+        Ok(response.topics)
     }
 
     /// Changes a topic's configuration.

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::automation::{Decision, Observation, Policy, Situation, Task};
+use model::automation::{Decision, Guard, Observation, Policy, Restraint, Situation, Task};
 use model::config::AUTOMATION;
 use model::controller::operations::MoveState;
 use model::controller::{self, Automate, Code, Image, Operate, OperationState};
@@ -43,6 +43,8 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// The limit on automatic copies changes in steps of this many bytes per second, because each change resets the
 /// limiter.
 const THROTTLE_STEP: u64 = 8 << 20;
+/// The limit on the running copies of an automatic rebalance while a node is slow, since the copies may be the cause.
+const PAUSED_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// Starts repairs when a node stays down, and rebalances when a node has joined. Clones share all state.
 #[derive(Clone)]
@@ -69,12 +71,12 @@ impl Automation {
             self.planner.traffic().sample();
             let image = self.base.image();
             let seen = self.observer.observe(&image);
-            if self.base.controller() != Some(self.base.node_id()) || Instant::now() < plan_at {
+            if self.base.controller() != Some(self.base.node_id()) {
                 continue;
             }
 
             let mut decision = Situation::new(&image, &seen).decide(None);
-            if let Decision::NeedsFleet(_) = decision {
+            if matches!(decision, Decision::NeedsFleet(_)) && Instant::now() >= plan_at {
                 let policy = Policy::of(&image);
                 plan_at = Instant::now() + PLAN_INTERVAL.min(policy.repair_after).min(policy.rebalance_after);
                 (_, _, decision) = self.decide().await;
@@ -143,7 +145,9 @@ impl Automation {
             Decision::Preempt(id, node) => {
                 self.withdraw(id, format!("the replicas of node {node} must be rebuilt first")).await
             }
-            Decision::Abandon(id, node) => self.withdraw(id, format!("node {node} has returned")).await,
+            Decision::Abandon(id, node) => {
+                self.withdraw(id, format!("node {node} has returned, or is being replaced")).await
+            }
             Decision::Idle | Decision::Wait(..) | Decision::NeedsFleet(_) | Decision::Running(_) => Ok(()),
         }
     }
@@ -173,12 +177,25 @@ impl Automation {
                 }
             }
 
-            let extra = 2 * write_rate / THROTTLE_STEP * THROTTLE_STEP;
-            groups.limit_automatic_copies(planned, limits::AUTOMATIC_COPY_BYTES_PER_SECOND + extra);
+            let limit = match !planned.is_empty() && self.is_rebalance_harmful(&image) {
+                true => PAUSED_BYTES_PER_SECOND,
+                false => limits::AUTOMATIC_COPY_BYTES_PER_SECOND + 2 * write_rate / THROTTLE_STEP * THROTTLE_STEP,
+            };
+            groups.limit_automatic_copies(planned, limit);
             if let Ok(Err(_closed)) = timeout(CHECK_INTERVAL, images.changed()).await {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Whether an automatic rebalance is running while a node is slow or down.
+    fn is_rebalance_harmful(&self, image: &Image) -> bool {
+        let seen = self.observer.observe(image);
+        let mut restraints = image
+            .open_operations()
+            .filter(|operation| operation.kind.is_automatic())
+            .map(|operation| Situation::new(image, &seen).restraint(operation));
+        restraints.any(|restraint| matches!(restraint, Some(Restraint::Wait(Guard::Unhealthy(_)))))
     }
 }
 

@@ -12,7 +12,7 @@
 //! Before an automatic repair or rebalance starts further moves, the leader checks that its guards still hold.
 //! `observer` collects the facts for that, and `guards` has the words for each guard.
 //!
-//! While no operation is running or paused, the controller's leader adds replicas to internal topics, such as
+//! While no manual operation is running or paused, the controller's leader adds replicas to internal topics, such as
 //! `__consumer_offsets`, that were created when the cluster had too few nodes.
 mod drain;
 pub(crate) mod guards;
@@ -321,7 +321,7 @@ impl Operations {
                 continue;
             }
             let image = self.base.image();
-            if image.open_operations().next().is_none() {
+            if image.open_operations().all(|operation| operation.kind.is_automatic()) {
                 if image.settings.has(Level::V4)
                     && let Err(error) = self.forget_removed_founders().await
                 {
@@ -330,6 +330,8 @@ impl Operations {
                 if Instant::now() >= widen_at && !self.widen_shards(&image).await {
                     widen_at = Instant::now() + WIDEN_RETRY_DELAY;
                 }
+            }
+            if image.open_operations().next().is_none() {
                 continue;
             }
 
@@ -383,12 +385,16 @@ impl Operations {
             scheduler.directive = self.directive(operation);
         }
         let fleet = if scheduler.needs_fleet(operation) { Some(self.planner.fleet().await) } else { None };
-        let Round { starts, mut progress, standing } = scheduler.round(operation, fleet);
+        let Round { starts, mut progress, mut standing } = scheduler.round(operation, fleet);
 
         let changes = starts.values().map(|one| change(image, one, Wanted::On(one.to.clone()))).collect();
         let results = self.alter(changes).await?;
         for (place, result) in starts.keys().zip(results) {
             if let Err(rejection) = result {
+                // A target has reached its limit on replicas, and no operator is watching who could cancel the move.
+                if rejection.code == Code::PolicyViolation && operation.kind.is_automatic() {
+                    standing = Standing::Failed(rejection.message.clone());
+                }
                 progress.note = rejection.message;
                 progress.changed.remove(place);
             }

@@ -135,9 +135,7 @@ pub enum Action {
     /// Nobody acts for a while, so that the automation can.
     Wait,
     /// The operator limits the rate of copies until the runbook lifts the limit, so that operations take many seconds.
-    Throttle {
-        bytes_per_second: u64,
-    },
+    Throttle,
     /// The automation is paused for a while.
     PauseAutomation,
     /// For a while, `nodes` cannot exchange packets with the nodes in `from`, or with all others if that is empty.

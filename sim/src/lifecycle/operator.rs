@@ -6,7 +6,9 @@ use node_admin::views::OperationView;
 use serde_json::{Value, json};
 
 use super::shared::{Request, SharedWorld};
-use super::tuning::{OBSERVATION_TIME, RETRY_INTERVAL, STEP_TIMEOUT, TARGET_TIMEOUT, TARGET_TIMEOUT_MARGIN};
+use super::tuning::{
+    OBSERVATION_TIME, RETRY_INTERVAL, STEP_TIMEOUT, TARGET_TIMEOUT, TARGET_TIMEOUT_MARGIN, THROTTLE_BYTES_PER_SECOND,
+};
 use super::world::StartOptions;
 use super::{machines, rules};
 
@@ -74,8 +76,8 @@ pub async fn suspend(world: &SharedWorld, length: Duration) -> bool {
     true
 }
 
-pub async fn throttle(world: &SharedWorld, bytes_per_second: u64) -> bool {
-    world.post("/v1/configs", json!({ "set": { THROTTLE_KEY: bytes_per_second.to_string() } })).await.is_ok()
+pub async fn throttle(world: &SharedWorld) -> bool {
+    world.post("/v1/configs", json!({ "set": { THROTTLE_KEY: THROTTLE_BYTES_PER_SECOND.to_string() } })).await.is_ok()
 }
 
 pub async fn pause_automation(world: &SharedWorld, length: Duration) -> bool {

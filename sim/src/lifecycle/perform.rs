@@ -138,7 +138,7 @@ async fn carry_out(world: &SharedWorld, action: &Action, hosts: &[u32], duration
             world.sleep(length).await;
             true
         }
-        Action::Throttle { bytes_per_second } => operator::throttle(world, bytes_per_second).await,
+        Action::Throttle => operator::throttle(world).await,
         Action::PauseAutomation => operator::pause_automation(world, length).await,
         Action::Split { ref nodes, ref from } => machines::split(world, nodes, from, length).await,
         Action::Upgrade { .. } => machines::upgrade(world, hosts[0], length).await,

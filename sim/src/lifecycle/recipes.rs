@@ -4,10 +4,7 @@ use model::planted::Bug;
 
 use super::action::{Action, Delays, Outage};
 use super::scenarios::{AT_ONCE, DURING_MOVES, Generator};
-use super::tuning::{THROTTLE_BYTES_PER_SECOND, TRICKLE_BYTES_PER_SECOND};
 use crate::schedule::Schedule;
-
-const TRICKLE: Action = Action::Throttle { bytes_per_second: TRICKLE_BYTES_PER_SECOND };
 
 /// `None` if `bug` belongs to the ordinary simulation.
 pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
@@ -64,7 +61,11 @@ pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
                 generator.then_for(AT_ONCE, 12_000..13_000, Action::Outage { node, cause: Outage::Kill });
             }
         }
-        _ => return repair_schedule(bug, seed).or_else(|| rebalance_or_voter_schedule(bug, seed)),
+        _ => {
+            return repair_schedule(bug, seed)
+                .or_else(|| interrupted_repair_schedule(bug, seed))
+                .or_else(|| rebalance_or_voter_schedule(bug, seed));
+        }
     }
     Some(generator.finish())
 }
@@ -110,16 +111,6 @@ fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
             generator.then_for(AT_ONCE, 20_000..21_000, Action::Upgrade { node: 2 });
             generator.then(4_000..5_000, lose);
         }
-        Bug::RepairOutlivesOutage => {
-            generator.then(AT_ONCE, TRICKLE);
-            generator.then_for(AT_ONCE, 10_000..10_500, kill(3));
-            generator.then_for(AT_ONCE, 26_000..27_000, Action::Wait);
-        }
-        Bug::RepairIgnoresReplacement => {
-            generator.then(AT_ONCE, TRICKLE);
-            generator.then(AT_ONCE, lose);
-            generator.then(10_000..10_500, Action::Join { node: 3, reuses_address: true });
-        }
         Bug::RepairDropsRack => {
             generator.layout.racks = 3;
             generator.then(AT_ONCE, lose);
@@ -130,7 +121,7 @@ fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
         }
         Bug::AutomaticCopiesUnlimited => generator.then(AT_ONCE, lose),
         Bug::CancelNotHeld => {
-            generator.then(AT_ONCE, TRICKLE);
+            generator.then(AT_ONCE, Action::Throttle);
             generator.then(AT_ONCE, lose);
             generator.then(10_000..10_500, Action::Cancel);
         }
@@ -141,6 +132,27 @@ fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
         _ => return None,
     }
     generator.then_for(AT_ONCE, 14_000..15_000, Action::Wait);
+    Some(generator.finish())
+}
+
+/// All replicas go to one spare node, two at a time, so that some moves still wait when the lost node comes back.
+fn interrupted_repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
+    let mut generator = automated(seed, 3);
+    generator.layout.delays = Some(Delays { repair_ms: 8_000, rebalance_ms: 30_000 });
+    generator.then(AT_ONCE, Action::Join { node: 4, reuses_address: false });
+    generator.then(3_000..3_500, Action::Throttle);
+
+    match bug {
+        Bug::RepairOutlivesOutage => {
+            generator.then_for(AT_ONCE, 10_000..10_500, Action::Outage { node: 3, cause: Outage::Kill });
+        }
+        Bug::RepairIgnoresReplacement => {
+            generator.then(AT_ONCE, Action::Lose { node: 3 });
+            generator.then(11_500..12_500, Action::Join { node: 3, reuses_address: true });
+        }
+        _ => return None,
+    }
+    generator.then_for(AT_ONCE, 26_000..27_000, Action::Wait);
     Some(generator.finish())
 }
 
@@ -158,7 +170,7 @@ fn rebalance_or_voter_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
         Bug::RebalanceWithoutDelay => generator.then(AT_ONCE, join),
         Bug::RebalanceBesideUnhealthyNode => {
             generator.layout.delays = Some(Delays { repair_ms: 30_000, rebalance_ms: 8_000 });
-            generator.then(AT_ONCE, Action::Throttle { bytes_per_second: THROTTLE_BYTES_PER_SECOND });
+            generator.then(AT_ONCE, Action::Throttle);
             generator.then(AT_ONCE, join);
             generator.then_for(12_400..12_600, 14_000..14_500, Action::Outage { node: 2, cause: Outage::Kill });
         }

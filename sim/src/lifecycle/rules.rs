@@ -23,7 +23,7 @@ use super::world::World;
 pub fn hosts_for(world: &World, action: &Action) -> Option<Vec<u32>> {
     let (is_allowed, hosts) = match *action {
         Action::Drain { .. } | Action::Suspend | Action::Cancel | Action::AwaitOperations => (true, Vec::new()),
-        Action::Wait | Action::Throttle { .. } | Action::PauseAutomation => (true, Vec::new()),
+        Action::Wait | Action::Throttle | Action::PauseAutomation => (true, Vec::new()),
         Action::Split { .. } => (is_calm(world) && are_disks_intact(world), world.all_hosts().collect()),
         Action::FillDisk { node } => (world.host_of(node).is_some(), Vec::new()),
         Action::Rebalance => (have_all_joined(world), Vec::new()),

@@ -13,8 +13,7 @@ use rand::{RngExt, SeedableRng};
 use super::action::{Action, Delays, Layout, Outage};
 use super::tuning::{
     AMPLE_SPARE_KIB, LINK_DELAYS_MS, LONG_WAIT_EVERY, LONG_WAIT_TICK_MS, NODES_MAX, REBALANCE_AFTER_MS,
-    REPAIR_AFTER_MS, SCENARIO_GAP_MS, SCENARIOS_END_MS, SMALL_SPARE_KIB, SPARE_HOSTS, THROTTLE_BYTES_PER_SECOND,
-    TICK_MS,
+    REPAIR_AFTER_MS, SCENARIO_GAP_MS, SCENARIOS_END_MS, SMALL_SPARE_KIB, SPARE_HOSTS, TICK_MS,
 };
 use crate::entropy::mix;
 use crate::fault::Fault;
@@ -364,7 +363,7 @@ fn lose_unattended(generator: &mut Generator) {
     let repair_ms = generator.delays().repair_ms;
     let during_repair = repair_ms..repair_ms + 4_000;
     if generator.chance(30) {
-        generator.then(AT_ONCE, Action::Throttle { bytes_per_second: THROTTLE_BYTES_PER_SECOND });
+        generator.then(AT_ONCE, Action::Throttle);
     }
     match generator.rng.random_range(0..4) {
         0 => generator.then_for(AT_ONCE, during_repair, Action::Lose { node }),

@@ -45,9 +45,8 @@ pub const TOPICS_MAX: usize = 4;
 pub const BALLAST_PARTITIONS: i32 = 3;
 pub const BALLAST_RECORDS: usize = 4;
 pub const BALLAST_RECORD_BYTES: usize = 24 << 10;
-/// At these rates, the copy of a ballast partition takes about five seconds, and that of a small partition a few.
+/// At this rate, the copy of a ballast partition takes about five seconds.
 pub const THROTTLE_BYTES_PER_SECOND: u64 = 20 << 10;
-pub const TRICKLE_BYTES_PER_SECOND: u64 = 300;
 /// Smaller than a ballast record, so that reads reach the disk and its bad sectors.
 pub const TAIL_CACHE_BYTES: usize = 16 << 10;
 /// More entries than one append carries, so that a joining node sees an old version of the metadata first.

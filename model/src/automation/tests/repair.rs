@@ -143,12 +143,17 @@ fn a_running_repair_obeys_its_guards_and_stops_when_its_node_returns() {
         (running().seeing(2, silent(1)), wait(Guard::MassFailure(nodes(&[2])))),
         (running().upgrading(), wait(Guard::Upgrade)),
         (running().led_for(10), wait(Guard::ControllerInterrupted(secs(890)))),
-        (running().seeing(1, healthy(0)), Some(Restraint::Obsolete)),
-        (running().seeing(1, FAILED), Some(Restraint::Obsolete)),
         (running().drain(1), Some(Restraint::Obsolete)),
         (running().decommission(1), Some(Restraint::Obsolete)),
     ];
     for (case, (world, restraint)) in cases.into_iter().enumerate() {
         assert_eq!((world.decide(), world.restraint()), (Decision::Running(1), restraint), "case {case}");
+    }
+
+    for returned in [running().seeing(1, healthy(0)), running().seeing(1, FAILED)] {
+        assert_eq!(
+            (returned.decide(), returned.restraint()),
+            (Decision::Abandon(1, NodeId(1)), Some(Restraint::Obsolete))
+        );
     }
 }

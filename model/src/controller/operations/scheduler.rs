@@ -45,6 +45,11 @@ pub enum TargetState {
 }
 
 impl TargetState {
+    /// An automatic operation does not wait for disk space, because its next plan can choose another node.
+    fn is_given_up_by(self, operation: &Operation) -> bool {
+        self.is_given_up() || (self == TargetState::Full && operation.kind.is_automatic())
+    }
+
     fn is_given_up(self) -> bool {
         self >= TargetState::Leaving
     }
@@ -124,7 +129,7 @@ impl<'a> Scheduler<'a> {
     pub fn needs_fleet(&self, operation: &Operation) -> bool {
         let may_replace =
             matches!(operation.kind, OperationKind::Decommission(_)) || planted::is(Bug::PausedTargetGivenUp);
-        may_replace && operation.left().any(|(_, one)| self.is_given_up(one))
+        may_replace && operation.left().any(|(_, one)| self.is_given_up(operation, one))
     }
 
     /// Decides which partition moves of `operation` to start, and which have finished. A move to a long-dead or
@@ -149,7 +154,7 @@ impl<'a> Scheduler<'a> {
                     round.progress.done.insert(place);
                     round.progress.changed.insert(place, Vec::new());
                 }
-                (_, Some((target, _))) if target.is_given_up() => {
+                (_, Some((target, _))) if target.is_given_up_by(operation) => {
                     let Some(replaced) = fleet.as_mut().and_then(|fleet| self.replace_targets(fleet, one)) else {
                         given_up += 1;
                         continue;
@@ -225,7 +230,7 @@ impl<'a> Scheduler<'a> {
         // concurrent moves, because it resumes if the node returns. If stuck moves fill that limit, no other move can
         // start, so the operation must fail.
         let copying = copying(self.image, operation.kind.is_automatic());
-        let blocking = copying.into_iter().filter(|one| self.is_given_up(one)).count();
+        let blocking = copying.into_iter().filter(|one| self.is_given_up(operation, one)).count();
         if given_up < left.len() && blocking < MOVES_AT_ONCE {
             return Standing::Unfinished;
         }
@@ -264,8 +269,8 @@ impl<'a> Scheduler<'a> {
         needed.map(|node| (self.state_of(*node), *node)).max().filter(|(state, _)| *state != TargetState::Ready)
     }
 
-    fn is_given_up(&self, one: &Move) -> bool {
-        self.obstacle(one).is_some_and(|(state, _)| state.is_given_up())
+    fn is_given_up(&self, operation: &Operation, one: &Move) -> bool {
+        self.obstacle(one).is_some_and(|(state, _)| state.is_given_up_by(operation))
     }
 
     /// Chooses other nodes for a partition move whose targets are long dead or decommissioned, or returns `None` if

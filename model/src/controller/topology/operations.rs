@@ -50,8 +50,8 @@ pub enum LogOperation {
 enum Rule {
     Yes,
     No,
-    /// Allowed only if the stream's messages are in a topic that was created for the stream. A Kafka topic that the
-    /// stream adopted may have other consumers, which would lose records.
+    /// The operation is allowed only if the stream created its own topic. If the stream uses an existing Kafka topic,
+    /// trimming it or changing its settings could remove records that the topic's other consumers still need.
     OwnTopic,
     /// Allowed only if the stream adopted an existing Kafka topic instead of creating its own.
     Shared,

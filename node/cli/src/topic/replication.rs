@@ -20,17 +20,7 @@ const ASSUMED_RESERVE_BYTES: u64 = 320 << 20;
 /// Changes the replication factor of `topic` to `replicas`.
 pub async fn change(client: &Client, topic: &str, replicas: u16, wait: bool) -> anyhow::Result<()> {
     client.partitions(topic, false).await?;
-    let moving = client.reassignments(topic).await?;
-    let mut fleet = current_fleet(client).await?;
-
-    // A partition that is being moved, for example by an automatic rebalance, is planned from where it is going.
-    for piece in fleet.pieces.iter_mut().filter(|piece| piece.topic == topic) {
-        if let Some(one) = moving.iter().find(|one| one.partition_index == piece.index.0) {
-            let leaves = |id: i32| one.removing_replicas.contains(&id) && !one.adding_replicas.contains(&id);
-            piece.replicas.retain(|node| !leaves(node.0.cast_signed()));
-        }
-    }
-    let moves = plan(&fleet, topic, replicas)?;
+    let moves = plan(&current_fleet(client).await?, topic, replicas)?;
     if replicas == 2 {
         warn(topic);
     }
@@ -96,14 +86,14 @@ fn plan(fleet: &Fleet, topic: &str, replicas: u16) -> anyhow::Result<Vec<Move>> 
 }
 
 async fn arrival(client: &Client, topic: &str) -> anyhow::Result<()> {
-    while !client.reassignments(topic).await?.is_empty() {
+    while client.reassignments().await?.iter().any(|moving| moving.name.as_str() == topic) {
         tokio::time::sleep(POLL).await;
     }
     Ok(())
 }
 
 async fn current_fleet(client: &Client) -> anyhow::Result<Fleet> {
-    let mut fleet = fleet(&client.metadata(None, false).await?);
+    let mut fleet = fleet_after_moves(client).await?;
     let mut disks = BTreeMap::new();
     let mut sizes: BTreeMap<(String, i32), u64> = BTreeMap::new();
     for (id, node) in &mut fleet.nodes {
@@ -126,6 +116,23 @@ async fn current_fleet(client: &Client) -> anyhow::Result<Fleet> {
         piece.bytes = sizes.get(&(piece.topic.clone(), piece.index.0)).copied().unwrap_or(0);
     }
     fleet.disks = Disks::new(disks);
+    Ok(fleet)
+}
+
+/// A partition that is being moved, for example by an automatic rebalance, is described by where it is going.
+async fn fleet_after_moves(client: &Client) -> anyhow::Result<Fleet> {
+    let mut leaving = BTreeSet::new();
+    for topic in client.reassignments().await? {
+        for one in &topic.partitions {
+            let nodes = one.removing_replicas.iter().filter(|node| !one.adding_replicas.contains(node));
+            leaving.extend(nodes.map(|node| (topic.name.to_string(), one.partition_index, node.unsigned_abs())));
+        }
+    }
+
+    let mut fleet = fleet(&client.metadata(None, false).await?);
+    for Piece { topic, index, replicas, .. } in &mut fleet.pieces {
+        replicas.retain(|node| !leaving.contains(&(topic.clone(), index.0, node.0)));
+    }
     Ok(fleet)
 }
 

@@ -35,9 +35,9 @@ pub struct AutomationReport {
     pub nodes: Vec<u32>,
     /// The id of the automatic operation that is running or paused.
     pub operation: Option<u64>,
-    /// Why the task waits: `not_finalized`, `disabled`, `cancelled`, `paused`, `delay`, `controller_interrupted`,
-    /// `mass_failure`, `maintenance`, `upgrade`, `no_spare_node`, `unhealthy_node`, `replicas_unsettled`,
-    /// `manual_operation` or `no_plan`.
+    /// Why the task waits: `not_finalized`, `disabled`, `cancelled`, `failed`, `paused`, `delay`,
+    /// `controller_interrupted`, `mass_failure`, `maintenance`, `upgrade`, `no_spare_node`, `unhealthy_node`,
+    /// `replicas_unsettled`, `manual_operation` or `no_plan`.
     pub guard: Option<String>,
     /// The time until the guard ends, if only time must pass.
     pub remaining_ms: Option<u64>,

@@ -13,6 +13,7 @@ pub(crate) fn name(guard: &Guard) -> &'static str {
         Guard::NotFinalized => "not_finalized",
         Guard::Disabled => "disabled",
         Guard::Cancelled(_) => "cancelled",
+        Guard::Failed(..) => "failed",
         Guard::Paused(_) => "paused",
         Guard::Delay(_) => "delay",
         Guard::ControllerInterrupted(_) => "controller_interrupted",
@@ -34,6 +35,7 @@ pub(crate) fn reason(guard: &Guard) -> String {
         Guard::NotFinalized => "the upgrade is not finalized".to_owned(),
         Guard::Disabled => "the automation is disabled".to_owned(),
         Guard::Cancelled(_) => "an operator has cancelled the last one".to_owned(),
+        Guard::Failed(id, _) => format!("the last attempt, operation {id}, has failed"),
         Guard::Paused(id) => format!("operation {id} is paused"),
         Guard::Delay(_) => "its delay has not passed".to_owned(),
         Guard::ControllerInterrupted(_) => {
@@ -63,7 +65,9 @@ pub(crate) fn reason(guard: &Guard) -> String {
 /// How much longer an automatic repair or rebalance must wait, or `None` if it waits for something other than a timer.
 pub(crate) fn remaining(guard: &Guard) -> Option<Duration> {
     match guard {
-        Guard::Cancelled(time) | Guard::Delay(time) | Guard::ControllerInterrupted(time) => Some(*time),
+        Guard::Cancelled(time) | Guard::Failed(_, time) | Guard::Delay(time) | Guard::ControllerInterrupted(time) => {
+            Some(*time)
+        }
         _ => None,
     }
 }
@@ -75,6 +79,12 @@ pub(crate) fn advice(guard: &Guard, registered: usize) -> String {
         Guard::Disabled => "Run `flotilla automation enable`.",
         Guard::Cancelled(time) => {
             return format!("It starts again in {}, or after `flotilla automation enable`.", about(*time));
+        }
+        Guard::Failed(id, time) => {
+            return format!(
+                "It starts again in {}. `flotilla operation describe {id}` says why it failed.",
+                about(*time)
+            );
         }
         Guard::Paused(id) => return format!("Run `flotilla operation resume {id}`."),
         Guard::Delay(time) | Guard::ControllerInterrupted(time) => return format!("It starts in {}.", about(*time)),

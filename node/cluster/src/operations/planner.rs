@@ -32,6 +32,8 @@ pub enum Rebalancing {
     Leaders,
     /// The bytes per second that each node receives as a leader, which copies no data.
     Traffic,
+    /// The replicas, by the rules of an automatic rebalance, so that an operator can see its plan in advance.
+    AsAutomatic,
 }
 
 fn group_of(image: &Image, piece: &Piece) -> Option<GroupId> {
@@ -163,6 +165,7 @@ impl Planner {
         let mut plan = match what {
             Rebalancing::Replicas => balance::plan(&fleet),
             Rebalancing::Leaders => balance::plan_leaders(&fleet),
+            Rebalancing::AsAutomatic => return balance::plan_automatic(&fleet),
             Rebalancing::Traffic => return balance::plan_traffic(&fleet),
         };
         // So far the plan assumes that each partition is led by its preferred leader. After a restart or a drain that
@@ -276,10 +279,12 @@ impl Planner {
     }
 
     /// Collects the nodes and partitions for an automatic repair or rebalance, in which a node that is not ready to
-    /// serve clients, or has reached `limits.partitions_max`, receives no replicas.
+    /// serve clients, or is near `limits.partitions_max`, receives no replicas.
     pub(crate) async fn ready_fleet(&self) -> Fleet {
         let (mut fleet, nodes) = tokio::join!(self.lasting_fleet(), self.nodes.list_with_state());
-        fleet.replicas_per_node_max = Some(self.base.config.limits.partitions_max.min(limits::REPLICAS_PER_NODE_MAX));
+        // A tenth of the limit stays free, so that clients can still create topics and queues.
+        let limit = self.base.config.limits.partitions_max.min(limits::REPLICAS_PER_NODE_MAX);
+        fleet.replicas_per_node_max = Some(limit - limit / 10);
         for node in nodes {
             if let Some(carrier) = fleet.nodes.get_mut(&node.id) {
                 carrier.takes &= node.state.is_some_and(|state| state.not_ready.is_none());

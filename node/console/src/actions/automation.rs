@@ -70,7 +70,7 @@ async fn enable(request: &Request) -> Result<Step> {
     if !needs_preview(request) {
         return Ok(Step::Plan(paragraph(effect.to_owned())));
     }
-    let plan = cluster.planner().plan_rebalance(Rebalancing::Replicas).await;
+    let plan = cluster.planner().plan_rebalance(Rebalancing::AsAutomatic).await;
     Ok(Step::Plan(html! {
         p { (effect) }
         label {
@@ -81,7 +81,7 @@ async fn enable(request: &Request) -> Result<Step> {
             }
             small { "Automatic rebalances skip pinned partitions. A repair still replaces their lost replicas." }
         }
-        h3 { "The plan of a rebalance, if no partition is pinned" }
+        h3 { "The first automatic rebalance, unless you pin the partitions" }
         (pictures::plan(&plan))
     }))
 }

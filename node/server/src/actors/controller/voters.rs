@@ -58,9 +58,14 @@ pub(super) fn goal(image: &Image, metrics: &raft::Metrics, fitness: impl Fn(Repl
     selection.fill(&mut voters, seats);
     if voters == current {
         let staying: Vec<NodeId> = present.values().filter(|replica| !leaves(replica)).map(|one| one.node()).collect();
-        let grown = || selection.grow(&current, &staying).filter(|_| Policy::of(image).is_enabled);
+        let resized = || {
+            selection
+                .grow(&current, &staying)
+                .or_else(|| selection.shrink(&current))
+                .filter(|_| Policy::of(image).is_enabled)
+        };
         voters =
-            selection.replace_lost(&current).or_else(|| selection.spread(&current)).or_else(grown).unwrap_or(voters);
+            selection.replace_lost(&current).or_else(|| selection.spread(&current)).or_else(resized).unwrap_or(voters);
     }
 
     let learners = present.into_values().filter(|replica| !voters.contains(replica)).collect();
@@ -111,6 +116,23 @@ impl Selection<'_> {
             || !self.layout.can_spread(VOTERS, nodes)
             || planted::is(Bug::VotersGrowIntoOneRack);
         (grown.len() == VOTERS_MAX && are_healthy && keeps_tolerance).then_some(grown)
+    }
+
+    /// Three of five healthy voters, one in each of three racks, if the five would not survive the loss of a rack.
+    fn shrink(&self, voters: &BTreeSet<ReplicaId>) -> Option<BTreeSet<ReplicaId>> {
+        let are_healthy = voters.iter().all(|voter| (self.fitness)(*voter) == Fitness::Healthy);
+        if voters.len() != VOTERS_MAX || !are_healthy || self.survives_rack_loss(voters) {
+            return None;
+        }
+
+        let mut kept: BTreeSet<ReplicaId> =
+            voters.iter().copied().filter(|voter| Some(voter.node()) == self.leader).collect();
+        for voter in voters {
+            if self.crowding(&with(&kept, *voter)) == 0 {
+                kept.insert(*voter);
+            }
+        }
+        (kept.len() == VOTERS).then_some(kept)
     }
 
     /// The best voters that demoting one voter can achieve, if they are spread better than `voters`.
@@ -267,6 +289,13 @@ mod tests {
 
     fn automated(layout: &str, founders: usize) -> Vec<u32> {
         settled_with(true, layout, founders)
+    }
+
+    #[test]
+    fn five_voters_become_three_if_only_three_survive_the_loss_of_a_rack() {
+        assert_eq!(automated("a a b b> c a", 5), [1, 3, 5]);
+        assert_eq!(automated("a a a b b", 5), [1, 2, 3, 4, 5]);
+        assert_eq!(settled("a a a b c", 5), [1, 2, 3, 4, 5]);
     }
 
     #[test]
