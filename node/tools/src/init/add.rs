@@ -161,7 +161,8 @@ impl Options {
             "wrote {}, the configuration of node {id} (secret)
 
 1. {start}
-2. When `flotilla node ls` shows the node, move replicas to it:
+2. The node receives its share of the replicas after rebalance.after.ms, unless the automation is disabled.
+   To move them as soon as `flotilla node ls` shows the node:
      flotilla rebalance apply --watch
 ",
             path.display()
