@@ -365,7 +365,17 @@ fn a_cancellation_holds_back_the_same_task_for_an_hour() {
         assert_eq!(cancelled().later(-3_600).decide(), start, "a wrong clock recorded the cancellation");
         assert_eq!(cancelled().automate(Automate::LiftHolds).decide(), start);
         assert_eq!(running.clone().withdraw(1).decide(), start);
-        assert_eq!(running.clone().steer(1, OperationState::Failed).decide(), start);
+    }
+}
+
+#[test]
+fn the_delay_begins_again_after_a_failure() {
+    for (world, delay) in [(World::with_lost_node(), 900), (World::with_newcomer(), 600)] {
+        let start = world.decide();
+        let Decision::Start(task, _) = start.clone() else { panic!("{start:?}") };
+        let failed = world.start().steer(1, OperationState::Failed);
+        assert_eq!(failed.decide(), Decision::Wait(task, Guard::Failed(1, secs(delay))));
+        assert_eq!(failed.later(delay as i64).decide(), start);
     }
 }
 
