@@ -159,7 +159,7 @@ impl Peer {
 
     /// The size limit of a request to a throttled learner; `None` for a voter, or without a throttle.
     fn step_bytes(&self) -> Option<usize> {
-        if self.published.is_voter(self.to) { None } else { self.throttles.of(self.group).step_bytes() }
+        self.throttles.of(self.group).step_bytes().filter(|_| !self.published.is_voter(self.to))
     }
 
     /// Splits the `nth` request of a stream for the throttle. The first request stays whole: it may be a probe for the
