@@ -256,6 +256,13 @@ async fn read_evidence(io: &mut Stream, directory: &Directory, other: &Hello) ->
 /// # Errors
 /// The connection fails, the bytes are no hello, or this node rejects the caller.
 pub async fn answer(io: &mut Stream, directory: &Directory, inquire: Inquire<'_>) -> io::Result<Hello> {
+    let hello = admit(io, directory, inquire).await?;
+    conclude(io, directory, &hello).await?;
+    Ok(hello)
+}
+
+/// The part of [`answer`] up to the verdict. The caller does not use the connection until [`conclude`].
+pub(super) async fn admit(io: &mut Stream, directory: &Directory, inquire: Inquire<'_>) -> io::Result<Hello> {
     let (hello, starts) = in_time(authenticate(io, directory)).await?;
 
     // The inquiry has its own deadline. If the caller gives up meanwhile, its next call finds the result recorded.
@@ -270,15 +277,22 @@ pub async fn answer(io: &mut Stream, directory: &Directory, inquire: Inquire<'_>
         if has_evidence(&verdict) {
             write_evidence(io, directory, &hello).await?;
         }
-        verdict.map_err(|rejection| refused(&rejection.to_string()))?;
-        write_starts(io, directory, &hello).await?;
-        if hello.lane == Lane::Inquiry {
-            write(io, V20, &directory.members_for(&hello)).await?;
-        }
-        Ok(())
+        verdict.map_err(|rejection| refused(&rejection.to_string()))
     })
     .await?;
     Ok(hello)
+}
+
+/// The last part of [`answer`], for a caller that [`admit`] has accepted.
+pub(super) async fn conclude(io: &mut Stream, directory: &Directory, caller: &Hello) -> io::Result<()> {
+    in_time(async {
+        write_starts(io, directory, caller).await?;
+        if caller.lane == Lane::Inquiry {
+            write(io, V20, &directory.members_for(caller)).await?;
+        }
+        Ok(())
+    })
+    .await
 }
 
 async fn find_occupant(directory: &Directory, newcomer: &Hello, inquire: Inquire<'_>) -> Occupant {

@@ -148,9 +148,8 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
 async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, rejections: Arc<LogLimit>, mut stream: Stream) {
     let peer = stream.peer_addr();
     stream.notice_death();
-    let answered = hello::answer(&mut stream, &server.directory, &|address| server.services.inquire(address)).await;
-    let hello = match answered {
-        Ok(hello) => hello,
+    let (hello, bulk) = match handshake(&server, &lanes, &mut stream).await {
+        Ok(admitted) => admitted,
         Err(error) => {
             if let Some(times) = rejections.count(&format!("{} {error}", peer.ip())) {
                 tracing::info!(%peer, %error, times, "rejected a connection from a node");
@@ -179,11 +178,6 @@ async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, rejection
         Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot | Lane::Subjects | Lane::Probe => {
             let (place, replaced) = oneshot::channel();
             lanes.lock().newest.insert((node, lane), place);
-            let bulk = lane.bulk().map(|bulk_lane| {
-                let (sender, receiver) = oneshot::channel();
-                lanes.lock().expected.insert((node, bulk_lane), sender);
-                receiver
-            });
             tokio::select! {
                 ended = converse(server, hello, stream, bulk) => ended,
                 _ = replaced => Err(io::Error::other("the node opened a new connection that replaces this one")),
@@ -193,6 +187,24 @@ async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, rejection
     if let Err(error) = ended {
         tracing::info!(%peer, node = node.0, ?lane, %error, "a connection from a node ended");
     }
+}
+
+/// Returns the caller's hello, and the receiver of its bulk connection if its lane has one.
+async fn handshake(
+    server: &Server,
+    lanes: &Mutex<OpenLanes>,
+    stream: &mut Stream,
+) -> io::Result<(Hello, Option<oneshot::Receiver<BulkConnection>>)> {
+    let hello = hello::admit(stream, &server.directory, &|address| server.services.inquire(address)).await?;
+
+    // Once the handshake ends, the bulk connection can arrive before this task runs again.
+    let bulk = hello.lane.bulk().map(|bulk_lane| {
+        let (sender, receiver) = oneshot::channel();
+        lanes.lock().expected.insert((hello.node, bulk_lane), sender);
+        receiver
+    });
+    hello::conclude(stream, &server.directory, &hello).await?;
+    Ok((hello, bulk))
 }
 
 type Job = BoxFuture<'static, Frame>;

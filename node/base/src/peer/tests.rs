@@ -1,12 +1,14 @@
 //! Runs the links of node 1 against the listener of node 2, over a slow network with large buffers.
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
 
 use futures::future::try_join_all;
 use model::StoreId;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, join};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex, join};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::sleep;
+use tokio::time::{Sleep, sleep};
 
 use super::directory::Member;
 use super::listener::Server;
@@ -24,6 +26,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const BUDGET_BYTES: usize = 16 << 20;
 /// Takes 16 s in each direction, and fits into the network's buffers.
 const LARGE: usize = 4 << 20;
+/// A node first opens its append, control and queue lanes, and then the bulk connections of two of them.
+const MAIN_CONNECTIONS: usize = 3;
 
 type Reply<T> = BoxFuture<'static, Result<T, RemoteError>>;
 
@@ -77,8 +81,34 @@ fn slow_pipe(is_cut: Arc<AtomicBool>) -> (DuplexStream, DuplexStream) {
     (writer, reader)
 }
 
+/// Sends at once, but returns from a flush only after `delay`, as if the writing thread had been preempted.
+struct LateFlush {
+    writer: DuplexStream,
+    delay: Duration,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl AsyncWrite for LateFlush {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.writer).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let delay = self.delay;
+        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(delay))).as_mut().poll(cx));
+        self.timer = None;
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.writer).poll_shutdown(cx)
+    }
+}
+
 struct SlowNet {
     accepted: mpsc::UnboundedSender<Stream>,
+    /// How long a flush takes on the listener's side of the main connections.
+    flush_delay: Duration,
     drops_requests: Arc<AtomicBool>,
     connections: AtomicUsize,
 }
@@ -89,9 +119,11 @@ impl Net for SlowNet {
     }
 
     fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        self.connections.fetch_add(1, Ordering::Relaxed);
+        let is_main = self.connections.fetch_add(1, Ordering::Relaxed) < MAIN_CONNECTIONS;
+        let delay = if is_main { self.flush_delay } else { Duration::ZERO };
         let (near_writer, far_reader) = slow_pipe(self.drops_requests.clone());
         let (far_writer, near_reader) = slow_pipe(Arc::default());
+        let far_writer = LateFlush { writer: far_writer, delay, timer: None };
         let _stopped = self.accepted.send(Stream::new(join(far_reader, far_writer), address(), address()));
         Box::pin(async { Ok(Stream::new(join(near_reader, near_writer), address(), address())) })
     }
@@ -127,8 +159,13 @@ struct TwoNodes {
 
 impl TwoNodes {
     async fn connect(formats_of_other: Formats) -> Self {
+        Self::connect_with_flush_delay(formats_of_other, Duration::ZERO).await
+    }
+
+    async fn connect_with_flush_delay(formats_of_other: Formats, flush_delay: Duration) -> Self {
         let (accepted, incoming) = mpsc::unbounded_channel();
-        let net = Arc::new(SlowNet { accepted, drops_requests: Arc::default(), connections: AtomicUsize::new(0) });
+        let connections = AtomicUsize::new(0);
+        let net = Arc::new(SlowNet { accepted, flush_delay, drops_requests: Arc::default(), connections });
         let echo = Arc::new(Echo::default());
         let budget = Arc::new(Semaphore::new(BUDGET_BYTES));
         let server = Server {
@@ -236,4 +273,13 @@ async fn this_build_and_the_previous_release_get_probe_and_bulk_connections() {
         nodes.send(1, 200_000).await.unwrap();
         assert_eq!(nodes.net.connections.load(Ordering::Relaxed), 6);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bulk_connection_can_arrive_before_the_listener_has_finished_the_main_handshake() {
+    let nodes = TwoNodes::connect_with_flush_delay(Formats::OURS, SECOND / 3).await;
+    sleep(20 * SECOND).await;
+
+    nodes.send(1, 200_000).await.unwrap();
+    assert_eq!(nodes.net.connections.load(Ordering::Relaxed), MAIN_CONNECTIONS + 2, "no lane has reconnected");
 }
