@@ -307,10 +307,8 @@ impl Access {
         let mut images = self.image_watch();
         let mut recorded = self.0.recorded;
         loop {
-            let image = images.borrow_and_update().clone();
-            self.0.meters.follow(image.quotas());
-            let security = image.security().clone();
-            drop(image);
+            let security = images.borrow_and_update().security().clone();
+            self.0.meters.follow_metadata(&self);
             if security.changes > recorded.changes && security.switches != recorded.switches {
                 recorded = Recorded { changes: security.changes, switches: security.switches };
                 let saved = storage::engine::housekeeping(&disk, move |disk| storage::switches::write(disk, recorded));

@@ -51,6 +51,8 @@ impl ClusterSettings {
             self.access.note_change(caller, action);
         }
         self.metadata.await_on_all_nodes(reply.version).await;
+        // The background task may not have run yet, and the caller's next request must already have the new quota.
+        self.access.meters().follow_metadata(&self.base);
         Ok(results)
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use model::controller::quotas::{QuotaEntity, QuotaKey, Quotas};
 use model::planted::{self, Bug};
+use node_base::Base;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -52,8 +53,14 @@ impl Meters {
         self.version.load(Ordering::Acquire)
     }
 
+    /// Puts the quotas of the node's current metadata in force.
+    pub(crate) fn follow_metadata(&self, base: &Base) {
+        // The image cannot change while it is borrowed, so an older table never replaces a newer one.
+        self.follow(base.image_watch().borrow().quotas());
+    }
+
     /// Puts `table` in force. A debt is paid off at its new rate, and ends with its entry.
-    pub(crate) fn follow(&self, table: &Arc<Quotas>) {
+    pub(super) fn follow(&self, table: &Arc<Quotas>) {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.table, table.clone()) == *table {
             return;
