@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::NodeId;
+use tokio::time::sleep;
 
 use crate::cluster::world::{World, append, eventually, ready, topic};
 
@@ -28,14 +29,26 @@ async fn a_slow_disk_takes_a_replica_out_of_sync_and_a_quick_one_brings_it_back(
     eventually("all are in sync", || under() == 0).await;
 
     world.disks[&slow.0].set_fsync(Duration::from_secs(4), Duration::from_secs(4));
-    append(&brokers, partition, "two of three have it").await;
+    // A busy node checks its followers rarely, so the follower must lag for longer than one sync.
+    let keep_appending = async {
+        loop {
+            append(&brokers, partition, "two of three have it").await;
+            sleep(Duration::from_millis(500)).await;
+        }
+    };
     let behind = |expected: &[NodeId]| {
         let expected: BTreeSet<NodeId> = expected.iter().copied().collect();
         brokers.iter().all(|handles| handles.cluster.replicas().behind(group) == expected)
     };
-    eventually("everybody knows who is behind", || behind(&[slow])).await;
-    eventually("it beats all the while", || brokers.iter().all(|handles| handles.is_alive(slow))).await;
-    eventually("it is counted", || under() == 1).await;
+    let is_reported = async {
+        eventually("everybody knows who is behind", || behind(&[slow])).await;
+        eventually("it beats all the while", || brokers.iter().all(|handles| handles.is_alive(slow))).await;
+        eventually("it is counted", || under() == 1).await;
+    };
+    tokio::select! {
+        () = is_reported => {}
+        () = keep_appending => {}
+    }
 
     world.disks[&slow.0].set_fsync(Duration::ZERO, Duration::ZERO);
     eventually("everybody knows that it has caught up", || behind(&[])).await;
