@@ -56,7 +56,7 @@ impl Target {
             stop_fleet(fleet).await;
             return Err(error);
         }
-        let member = |member: node_tools::dev::Member| Node { admin: Some(member.admin), pid: Some(member.pid) };
+        let member = |member: node_tools::dev::Member| Node { admin: Some(member.admin), pid: member.pid };
         let nodes = fleet.members().into_iter().map(member).collect();
         let bootstrap = fleet.bootstrap();
         let path = directory.path().to_owned();
@@ -64,10 +64,14 @@ impl Target {
     }
 
     async fn find(site: &Site, bootstrap: &str) -> anyhow::Result<Self> {
-        let mut nodes: Vec<Node> = site.pid.iter().map(|pid| Node { admin: None, pid: Some(*pid) }).collect();
+        let mut nodes: Vec<Node> = site.pid.iter().map(|pid| Node { admin: None, pid: *pid }).collect();
         if nodes.is_empty() {
             for broker in client_of(bootstrap).metadata(Some(&[]), false).await?.brokers {
-                let pid = u16::try_from(broker.port).ok().and_then(port_owner).map(|(pid, _)| pid);
+                // A sum over only some of the brokers would be wrong.
+                let Some(pid) = local_process(&broker.host.to_string(), broker.port) else {
+                    nodes.clear();
+                    break;
+                };
                 nodes.push(Node { admin: admin_of(broker.node_id, pid).await, pid });
             }
         }
@@ -79,7 +83,7 @@ impl Target {
         self.own.as_mut().map(|(fleet, _)| fleet)
     }
 
-    /// The number of nodes that are sampled.
+    /// The number of nodes that are sampled. It is 0 unless all nodes run on this machine.
     pub fn nodes(&self) -> usize {
         self.nodes.len()
     }
@@ -131,9 +135,14 @@ impl Target {
     }
 }
 
+/// The process that listens at an address, if that address belongs to this machine.
+fn local_process(host: &str, port: i32) -> Option<u32> {
+    TcpListener::bind((host, 0)).ok()?;
+    port_owner(port.try_into().ok()?).map(|(pid, _)| pid)
+}
+
 /// The admin address of a local node, from `/v1/nodes` at FLOTILLA_ADMIN or the default admin address.
-async fn admin_of(id: i32, pid: Option<u32>) -> Option<String> {
-    let pid = pid?;
+async fn admin_of(id: i32, pid: u32) -> Option<String> {
     let asked = std::env::var("FLOTILLA_ADMIN").unwrap_or_else(|_| "127.0.0.1:9640".to_owned());
     let nodes: Vec<node_cluster::NodeReport> = get(&asked, "/v1/nodes").await.ok()?.json().ok()?;
     let admin = nodes.into_iter().find(|node| i64::from(node.id.0) == i64::from(id))?.addresses.admin;
@@ -163,4 +172,18 @@ fn dev_options(settings: &[String]) -> anyhow::Result<DevOptions> {
     let arguments = ports.iter().flat_map(|(flag, port)| [(*flag).to_owned(), port.to_string()]);
     let settings = settings.iter().flat_map(|setting| ["--set".to_owned(), setting.clone()]);
     Ok(DevOptions::from_arg_matches(&command.try_get_matches_from(arguments.chain(settings))?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_process_is_not_taken_for_a_remote_broker_with_the_same_port() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port().into();
+
+        assert_eq!(local_process("127.0.0.1", port), Some(std::process::id()));
+        assert_eq!(local_process("192.0.2.1", port), None);
+    }
 }

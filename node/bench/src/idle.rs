@@ -18,10 +18,10 @@ pub struct Idle {
     pub partitions: u32,
     /// From the first CreateTopics to a leader of every partition.
     pub ready_s: f64,
-    /// CPU of all processes, as a share of one core.
-    pub cpu_percent: f64,
-    /// The growth in memory of all processes since before the topics existed, per partition.
-    pub kib_per_partition: f64,
+    /// CPU of all processes, as a share of one core. `None` unless they run on this machine.
+    pub cpu_percent: Option<f64>,
+    /// The growth in memory of all processes since before the topics existed, per partition. `None` likewise.
+    pub kib_per_partition: Option<f64>,
 }
 
 /// Runs the benchmark, which creates its own topics.
@@ -43,13 +43,13 @@ pub async fn run(load: &Load, target: &Target, client: &Client) -> anyhow::Resul
     super::remove(client, &topics).await;
     let window = outcome?;
     let (before, after) = window.samples;
+    let is_sampled = target.nodes() > 0;
+    let growth_kib = (after.memory.mib_sum - empty.memory.mib_sum).max(0.0) * 1024.0;
     let idle = Idle {
         partitions,
         ready_s,
-        cpu_percent: round((after.cpu_s - before.cpu_s) / window.seconds * 100.0),
-        kib_per_partition: round(
-            (after.memory.mib_sum - empty.memory.mib_sum).max(0.0) * 1024.0 / f64::from(partitions),
-        ),
+        cpu_percent: is_sampled.then(|| round((after.cpu_s - before.cpu_s) / window.seconds * 100.0)),
+        kib_per_partition: is_sampled.then(|| round(growth_kib / f64::from(partitions))),
     };
     Ok(Report { special: Some(Special::Idle(idle)), ..Report::new("idle", load, target, window) })
 }

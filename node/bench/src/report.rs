@@ -33,7 +33,7 @@ pub struct Report {
     /// Latency of a request (produce) or record (e2e) from its intended send time.
     #[serde(flatten)]
     pub latency: Option<Latency>,
-    /// What the cluster's processes used.
+    /// What the cluster's processes used, if they all run on this machine.
     #[serde(flatten)]
     pub cost: Option<Cost>,
     /// Counts of retried requests, by reason.
@@ -228,10 +228,13 @@ impl Report {
 impl Special {
     fn rows(&self) -> Vec<(&'static str, String)> {
         match self {
-            Special::Idle(Idle { partitions, ready_s, cpu_percent, kib_per_partition }) => vec![
-                ("partitions", format!("{partitions}, all with a leader after {ready_s} s")),
-                ("idle", format!("{cpu_percent}% of a core, {kib_per_partition} KiB per partition, all nodes")),
-            ],
+            Special::Idle(Idle { partitions, ready_s, cpu_percent, kib_per_partition }) => {
+                let mut rows = vec![("partitions", format!("{partitions}, all with a leader after {ready_s} s"))];
+                if let (Some(percent), Some(kib)) = (cpu_percent, kib_per_partition) {
+                    rows.push(("idle", format!("{percent}% of a core, {kib} KiB per partition, all nodes")));
+                }
+                rows
+            }
             Special::Failover(Failover { rounds, led_min, partition_p50_ms, round_p50_ms, round_p99_ms }) => vec![
                 ("kills", format!("{rounds}, each of a node that led {led_min} partitions or more")),
                 ("partition", format!("p50 {partition_p50_ms} ms from the kill to the next acknowledgement")),

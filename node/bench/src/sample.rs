@@ -10,12 +10,12 @@ use node_tools::get;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// One process of the cluster.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Node {
     /// The admin address, if the process is a Flotilla node.
     pub admin: Option<String>,
-    /// The process id, if the node runs on this machine.
-    pub pid: Option<u32>,
+    /// The process id on this machine.
+    pub pid: u32,
 }
 
 /// Sums over all processes at one moment.
@@ -44,10 +44,8 @@ impl Sample {
     pub async fn of(nodes: &[Node]) -> Self {
         let mut sample = Self { memory: memory(nodes), fsyncs: Some(0.0), ..Self::default() };
         for node in nodes {
-            if let Some(pid) = node.pid {
-                sample.cpu_s += cpu_seconds(pid).unwrap_or(0.0);
-                sample.written += written_bytes(pid).unwrap_or(0.0);
-            }
+            sample.cpu_s += cpu_seconds(node.pid).unwrap_or(0.0);
+            sample.written += written_bytes(node.pid).unwrap_or(0.0);
             let fsyncs = match &node.admin {
                 Some(admin) => get(admin, "/metrics").await.ok().and_then(|page| fsyncs_on(&page.body)),
                 None => None,
@@ -67,7 +65,7 @@ impl Memory {
 
 /// Memory alone: cheap enough for every second.
 pub fn memory(nodes: &[Node]) -> Memory {
-    let resident = nodes.iter().filter_map(|node| rss_mib(node.pid?));
+    let resident = nodes.iter().filter_map(|node| rss_mib(node.pid));
     resident.fold(Memory::default(), |memory, mib| Memory {
         mib_max: memory.mib_max.max(mib),
         mib_sum: memory.mib_sum + mib,
@@ -125,7 +123,7 @@ mod tests {
 
     #[tokio::test]
     async fn fsyncs_are_unknown_unless_every_process_reports_them() {
-        let silent = Node { admin: None, pid: Some(std::process::id()) };
+        let silent = Node { admin: None, pid: std::process::id() };
         let sample = Sample::of(&[silent]).await;
         assert_eq!(sample.fsyncs, None);
         assert!(sample.memory.mib_sum > 0.5);

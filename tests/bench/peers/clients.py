@@ -37,7 +37,7 @@ class Cluster:
     urls: list[str]
     # In the order of the nodes' ids.
     pids: list[int]
-    # Flotilla's HTTP address, where `flotilla bench` counts fsyncs.
+    # Flotilla's HTTP address, which the commands of `flotilla` get as FLOTILLA_ADMIN.
     admin: str = ""
     # Valkey's clients ask for the sync on a majority themselves.
     needs_waitaof: bool = False
@@ -97,9 +97,7 @@ def throughput(rate: float, first: Line, last: Line, messages: float, size: int 
 def bench(cluster: Cluster, seconds: int, arguments: str) -> Report:
     """`flotilla bench`."""
     command = [programs.FLOTILLA, "bench", *arguments.split(), f"--seconds={seconds}", "--output=json",
-               f"--bootstrap={joined(cluster.urls)}", "--replication=3"]
-    if not cluster.admin:
-        command.append(f"--pid={joined(cluster.pids)}")
+               f"--bootstrap={joined(cluster.urls)}", "--replication=3", f"--pid={joined(cluster.pids)}"]
     return with_cpu(json_report(cluster.run(command, seconds)))
 
 
