@@ -20,7 +20,8 @@ pub struct Idle {
     pub ready_s: f64,
     /// CPU of all processes, as a share of one core. `None` unless they run on this machine.
     pub cpu_percent: Option<f64>,
-    /// The growth in memory of all processes since before the topics existed, per partition. `None` likewise.
+    /// The growth in memory of all processes since before the topics existed, per partition. `None` unless the
+    /// processes run on this machine.
     pub kib_per_partition: Option<f64>,
 }
 
