@@ -119,6 +119,20 @@ fn consumers_of_all_gateways_take_turns_and_give_back_when_they_go() {
 }
 
 #[test]
+fn a_transfer_waits_only_for_pushes_to_reachable_nodes() {
+    let cursor = published(1);
+    let mut deliveries = Deliveries::new(0, &Arguments::default());
+    sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1)]);
+    deliveries.deliver(&cursor, Now::default(), 1_000);
+    let push = deliveries.pushes().remove(0);
+    assert!(deliveries.has_unsent(|_| true));
+    assert!(!deliveries.has_unsent(|node| node != THERE));
+
+    deliveries.pushed(push.to, push.attachment, Vec::new());
+    assert!(!deliveries.has_unsent(|_| true));
+}
+
+#[test]
 fn a_gateway_that_comes_anew_keeps_what_it_says_it_holds() {
     let cursor = published(4);
     let mut deliveries = Deliveries::new(0, &Arguments::default());

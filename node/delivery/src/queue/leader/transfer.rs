@@ -47,8 +47,9 @@ impl Leader {
                 let command = Command::Delivered(wants_record.then(|| self.deliveries.delivered()));
                 return self.pending.add(CursorCommand::Run { cursor: CURSOR, command });
             }
-            // These messages are in the record, so they would be flagged although they never left this node.
-            if has_record && self.deliveries.has_unsent() {
+            // These messages are in the record, so they would be flagged although they never left this node. A push
+            // to an unreachable node cannot finish, so waiting for it would only stall that node's clients for longer.
+            if has_record && self.deliveries.has_unsent(|node| self.log.context.router.reaches(node)) {
                 return;
             }
         }

@@ -28,9 +28,10 @@ impl Deliveries {
         pushes
     }
 
-    /// Whether a message is assigned to a consumer, but has not reached the consumer's gateway.
-    pub fn has_unsent(&self) -> bool {
-        self.gateways.values().any(|gateway| gateway.pushing || !gateway.outbox.is_empty())
+    /// Whether a message is assigned to a consumer on a reachable node, but has not reached that node's gateway.
+    pub fn has_unsent(&self, is_reachable: impl Fn(NodeId) -> bool) -> bool {
+        let mut reachable = self.gateways.iter().filter(|(node, _)| is_reachable(**node));
+        reachable.any(|(_, gateway)| gateway.pushing || !gateway.outbox.is_empty())
     }
 
     /// Completes the push in flight to the gateway `to`. The deliveries in `left` were not sent, and return to the
