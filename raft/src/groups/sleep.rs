@@ -96,6 +96,7 @@ impl RaftGroups {
         let lives = |node| view.boot(node, true);
         let Some((agreement, watched)) = rules::offer(group.replica(), &log_status, &others, lives) else { return };
         if group.sleep_state().is_idle(agreement.last, after)
+            && has_reached_quorum_since_waking(group)
             && group.sleep_state().begin_offer(group.raft(), agreement)
         {
             group.spawn(self.clone().fall_asleep(group.clone(), agreement, watched, others));
@@ -231,4 +232,12 @@ impl RaftGroups {
         }
         (view.clone(), changed)
     }
+}
+
+/// A leader counts as having a quorum for a while after it wakes. If it could offer sleep again before a quorum has
+/// responded, a series of failed offers would hide a lost majority for ever.
+fn has_reached_quorum_since_waking(group: &Group) -> bool {
+    let Some(woken) = group.sleep_state().woken() else { return true };
+    let metrics = group.metrics();
+    metrics.status.voters.len() <= 1 || metrics.quorum_acked_ago.is_some_and(|ago| ago <= woken.elapsed())
 }

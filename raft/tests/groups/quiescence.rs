@@ -78,6 +78,20 @@ async fn a_leader_that_wakes_without_a_quorum_confirms_no_read_and_no_write() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_leader_notices_that_running_nodes_have_lost_their_replicas() {
+    let (mut cluster, leader) = sleeping().await;
+    for follower in (1..=3).filter(|node| *node != leader) {
+        cluster.crash(follower, 0).await;
+        cluster.boot(follower);
+    }
+    cluster.check_idle(3 * SECOND).await;
+    for _ in 0..20 {
+        assert!(!cluster.group(leader).status_now().leads());
+        cluster.check_idle(SECOND / 4).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_group_reads_wakes_sleeps_and_changes_its_leader_with_round_trips_of_300_ms() {
     let (cluster, leader) = sleeping().await;
     cluster.net.lock().unwrap().latency = Duration::from_millis(150);
