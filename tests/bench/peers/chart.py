@@ -10,7 +10,7 @@ from html import escape
 from headline_results import Spread
 
 PANELS_LEFT = 320
-PANEL_WIDTH = 310
+PANEL_WIDTH = 322
 AXIS_WIDTH = 170
 ROWS_TOP = 104
 ROW_HEIGHT = 24
@@ -52,7 +52,7 @@ def panel(left: int, title: str, bars: list[Bar], powers: range) -> list[str]:
         return round(left + (math.log2(ratio) - powers[0]) / (len(powers) - 1) * AXIS_WIDTH, 1)
 
     ratio_right = left + AXIS_WIDTH + 48
-    rate_right = ratio_right + 64
+    rate_right = ratio_right + 76
     shapes = [text(left, ROWS_TOP - 28, title, "bold"), text(ratio_right, ROWS_TOP - 8, "Ratio", "note", "end"),
               text(rate_right, ROWS_TOP - 8, "Flotilla/s", "note", "end")]
     for tick in (2**power for power in powers):
