@@ -234,8 +234,8 @@ impl RaftGroups {
     }
 }
 
-/// A leader counts as having a quorum for a while after it wakes. If it could offer sleep again before a quorum has
-/// responded, a series of failed offers would hide a lost majority for ever.
+/// A failed offer to sleep wakes the leader, and a woken leader counts as having a quorum for `QUORUM_CONTACT`. Without
+/// this condition, a series of failed offers would hide a lost majority for ever.
 fn has_reached_quorum_since_waking(group: &Group) -> bool {
     let Some(woken) = group.sleep_state().woken() else { return true };
     let metrics = group.metrics();
