@@ -24,6 +24,7 @@ use crate::fairness::LogWatch;
 use crate::gate::Gate;
 use crate::group::Host;
 use crate::group::reads::Reads;
+use crate::log_ends::LogEnds;
 use crate::log_store::{LogStore, failed, settled};
 use crate::network::Network;
 use crate::published::Published;
@@ -211,6 +212,7 @@ impl RaftGroups {
         published: &Arc<Published>,
         sleep_state: &Arc<SleepState>,
     ) -> Network {
+        let reader = self.inner.reader.clone();
         Network {
             transport: self.inner.transport.clone(),
             group,
@@ -219,6 +221,7 @@ impl RaftGroups {
             sleep_state: sleep_state.clone(),
             throttles: self.inner.throttles.clone(),
             windows: self.inner.windows.clone(),
+            log_ends: Arc::new(LogEnds::new(move || reader.damage().reason(group).is_some())),
         }
     }
 

@@ -22,6 +22,7 @@ mod fairness;
 mod gate;
 mod group;
 mod groups;
+mod log_ends;
 mod log_store;
 mod machine;
 mod network;

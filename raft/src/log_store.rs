@@ -28,8 +28,9 @@ use crate::types::{
     to_stored,
 };
 
-/// How long replication waits before it reads a damaged entry again.
-const DAMAGE_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long replication waits before it reads a damaged entry again. Each attempt ends with a heartbeat, so this must
+/// exceed a lease and an election timeout together. Otherwise no election could follow a resignation.
+const DAMAGE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The log of one group. Clones share it.
 #[derive(Clone)]

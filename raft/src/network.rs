@@ -22,6 +22,7 @@ use openraft::raft::{
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::commit_notices::Run;
+use crate::log_ends::LogEnds;
 use crate::published::Published;
 use crate::settings::{FRAMES_IN_FLIGHT, HEARTBEAT_TIMEOUT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE};
 use crate::sleep::state::SleepState;
@@ -49,6 +50,7 @@ pub(crate) struct Network {
     pub(crate) sleep_state: Arc<SleepState>,
     pub(crate) throttles: Arc<Throttles>,
     pub(crate) windows: Arc<Windows>,
+    pub(crate) log_ends: Arc<LogEnds>,
 }
 
 /// The client for one other replica.
@@ -63,6 +65,7 @@ pub(crate) struct Peer {
     sleep_state: Arc<SleepState>,
     throttles: Arc<Throttles>,
     window: Window,
+    log_ends: Arc<LogEnds>,
 }
 
 impl Network {
@@ -77,6 +80,7 @@ impl Network {
             sleep_state: self.sleep_state.clone(),
             throttles: self.throttles.clone(),
             window: self.windows.of(to.node()),
+            log_ends: self.log_ends.clone(),
         }
     }
 }
@@ -125,6 +129,7 @@ impl Peer {
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let rejection = backlog(&request).map(|backlog| (self.published.clone(), backlog));
         let to = self.to;
+        let log_ends = self.log_ends.clone();
         let in_flight = (self.appends == Lane::Append).then(|| self.window.begin_append(wire::entry_bytes(&request)));
         let request = self.in_readable_form(request);
         let (head, body) = wire::append(request, self.published.digest(), !self.sleep_state.is_awake());
@@ -141,7 +146,12 @@ impl Peer {
             {
                 published.rejected.lock().insert(to, backlog);
             }
-            append_result(answer, previous, last)
+            match (answer, previous) {
+                (Answer::Appended, _) => Ok(Ok(last)),
+                (Answer::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: log_ends.hint(to) })),
+                (Answer::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote.into()))),
+                (other, _) => Err(unexpected(&other)),
+            }
         }
     }
 
@@ -214,7 +224,11 @@ impl Peer {
             let left = until.saturating_duration_since(tokio::time::Instant::now());
             match self.send(Lane::Control, RPCTypes::Vote, left, call.clone(), Vec::new()).await? {
                 Answer::Vote { vote, granted, last } => {
-                    return Ok(VoteResponse::new(Vote::from(vote), last.map(LogId::from), granted));
+                    let last = last.map(LogId::from);
+                    if let Some(last) = last {
+                        self.log_ends.record(self.to, last);
+                    }
+                    return Ok(VoteResponse::new(Vote::from(vote), last, granted));
                 }
                 Answer::Refused(Rejection::NotOpen) if left > NOT_OPEN_PAUSE => {
                     tokio::time::sleep(NOT_OPEN_PAUSE).await;
@@ -255,15 +269,6 @@ fn unexpected(answer: &Answer) -> RpcError {
     match answer {
         Answer::Refused(rejection) => RPCError::Unreachable(Unreachable::new(rejection)),
         other => RPCError::Network(NetworkError::from_string(format!("unexpected response type: {other:?}"))),
-    }
-}
-
-fn append_result(answer: Answer, previous: Option<LogId>, last: Option<LogId>) -> AppendResult {
-    match (answer, previous) {
-        (Answer::Appended, _) => Ok(Ok(last)),
-        (Answer::Conflict, Some(previous)) => Ok(Err(AppendError::Conflict { log_id: previous, hint: None })),
-        (Answer::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote.into()))),
-        (other, _) => Err(unexpected(&other)),
     }
 }
 
@@ -447,7 +452,9 @@ mod tests {
         let windows = windows.clone();
         let throttles = Arc::new(Throttles::new(0));
         let replica = |node| ReplicaId::new(NodeId(node), 1);
-        let network = Network { transport, group, replica: replica(1), published, sleep_state, throttles, windows };
+        let log_ends = Arc::new(LogEnds::new(|| false));
+        let network =
+            Network { transport, group, replica: replica(1), published, sleep_state, throttles, windows, log_ends };
         network.peer(replica(2), Lane::Append)
     }
 

@@ -1,4 +1,4 @@
-//! Lets a leader on a failed node give up its leadership, without waiting for its disk or for another replica.
+//! Lets a leader that cannot replicate give up its leadership, without waiting for its disk or for another replica.
 //!
 //! An ordinary transfer fails if the leader has entries that it cannot replicate. The leader then campaigns again, and
 //! wins because it has the longest log. A leader that resigns stays out of that election.

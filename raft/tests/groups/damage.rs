@@ -103,6 +103,44 @@ async fn only_one_of_two_damaged_voters_is_quarantined() {
     assert!(matches!(opened, Err(Error::Quarantined { .. })), "{opened:?}");
 }
 
+/// Node 1 leads without having committed: its search for the end of node 2's log has stopped at an entry that both
+/// have. Node 3 is stopped.
+async fn stuck_leader() -> Cluster {
+    let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
+    let last_of_node_2 = write_and_reboot(&mut cluster, 3).await + 59;
+    lead(&cluster, 1).await;
+    cluster.converge().await;
+    cluster.isolate(2);
+    write(&cluster.group(1), "node 2 lacks this").await.unwrap();
+    sleep(SETTLE).await;
+
+    cluster.stop(3).await;
+    reboot(&mut cluster, 1).await;
+    assert!(cluster.disks[&1].add_bad_sector_at(GROUP, last_of_node_2));
+    cluster.heal();
+    sleep(2 * SETTLE).await;
+    assert_eq!(cluster.group(1).metrics().matched[&replica(2)], Some(last_of_node_2 - 1));
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_leader_that_wins_again_finds_the_end_of_a_followers_log_in_its_vote() {
+    let cluster = stuck_leader().await;
+    assert!(cluster.nodes[&1].resign(GROUP, NodeId(2)));
+    cluster.leader_among(&[1]).await;
+    write(&cluster.group(1), "works again").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_followers_of_a_damaged_leader_elect_another_after_it_resigns() {
+    let mut cluster = stuck_leader().await;
+    cluster.restart(3).await;
+    sleep(SETTLE).await;
+    assert!(cluster.nodes[&1].resign(GROUP, NodeId(2)));
+    cluster.leader_among(&[3]).await;
+    write(&cluster.group(3), "works again").await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_damaged_sole_voter_keeps_accepting_writes() {
     let mut cluster = Cluster::new(2, 1, Kind::Partition).await;

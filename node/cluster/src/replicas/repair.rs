@@ -2,6 +2,7 @@
 //!
 //! The repair runs every two seconds, and at once when a read detects damage. Each run has four steps:
 //! 1. A leader whose read has failed transfers its leadership, so that another replica serves readers and followers.
+//!    If it cannot commit, it resigns.
 //! 2. The controller is asked to rebuild the replicas that an earlier run has quarantined, which deletes their data.
 //! 3. Damaged replicas are *quarantined*: they stop taking part in their Raft group, but keep their data.
 //! 4. A damaged replica of the controller or of `__consumer_offsets` that is still running is rewritten from memory.
@@ -57,8 +58,11 @@ impl Repairer {
 
             let failed = self.cluster.log_reader.damage().take_recent_failures();
             let handovers: Vec<(GroupId, NodeId)> =
-                failed.into_iter().filter_map(|group| Some((group, self.successor(group)?))).collect();
+                failed.iter().filter_map(|group| Some((*group, self.successor(*group)?))).collect();
             self.cluster.leaders().hand_over(handovers).await;
+            for group in failed {
+                self.resign_if_stuck(group);
+            }
 
             Box::pin(self.rebuild_quarantined()).await;
             Box::pin(self.quarantine(damaged.clone())).await;
@@ -72,13 +76,37 @@ impl Repairer {
     /// that has all committed entries. With that order, two damaged replicas cannot pass the leadership back and forth
     /// while an intact one is available.
     fn successor(&self, group: GroupId) -> Option<NodeId> {
-        let router = &self.cluster.router;
-        let metrics = router.raft(group).filter(|raft| raft.status_now().leads())?.metrics();
-        let me = router.node();
+        let raft = self.cluster.router.raft(group).filter(|raft| raft.status_now().leads())?;
+        self.next_leader(self.current_followers(&raft))
+    }
 
+    /// Resigns if this node leads `group` with a damaged replica, and too few followers are known to have its committed
+    /// entries. That happens when a new leader meets the damage while it searches for the ends of their logs. If no
+    /// other replica can win the election, this one wins again and takes those ends from the votes.
+    fn resign_if_stuck(&self, group: GroupId) {
+        let Some(raft) = self.cluster.router.raft(group) else { return };
+        let voters: Vec<NodeId> = raft.status_now().voters.into_iter().map(ReplicaId::node).collect();
+        if self.current_followers(&raft).len() < voters.len() / 2
+            && let Some(successor) = self.next_leader(voters)
+            && self.groups.resign(group, successor)
+        {
+            tracing::warn!(%group, "resigning, because damaged data keeps this leader from replicating");
+        }
+    }
+
+    /// The other live nodes whose voters are known to have all entries that the leader `raft` has committed.
+    fn current_followers(&self, raft: &raft::Group) -> Vec<NodeId> {
+        let metrics = raft.metrics();
         let is_current = |voter: &ReplicaId| metrics.matched.get(voter).copied().flatten() >= metrics.committed;
         let current = metrics.status.voters.iter().copied().filter(is_current).map(ReplicaId::node);
-        current.filter(|node| *node != me && router.takes_leaderships(*node)).min_by_key(|node| (*node < me, *node))
+        current.filter(|node| *node != self.cluster.node_id() && self.cluster.is_alive(*node)).collect()
+    }
+
+    /// Of the other nodes among `nodes` that can lead, the one with the next higher id.
+    fn next_leader(&self, mut nodes: Vec<NodeId>) -> Option<NodeId> {
+        let me = self.cluster.node_id();
+        nodes.retain(|node| *node != me && self.cluster.router.takes_leaderships(*node));
+        nodes.into_iter().min_by_key(|node| (*node < me, *node))
     }
 
     async fn quarantine(&self, mut damaged: Vec<GroupId>) {
