@@ -100,12 +100,17 @@ pub async fn leave(router: &Router) {
     led.retain(|local| local.role().leads);
     join_all(led.iter().map(|local| local.transfers().plan())).await.into_iter().for_each(PlannedTransfer::keep);
 
+    let mut leaderships = partitions_led(router);
     let handing = rafts(router).into_iter().filter_map(|raft| {
         let status = raft.status_now();
         if !status.is_leader {
             return None;
         }
-        let to = successor(router, raft.id(), &status, |voter| raft.is_caught_up(voter) == Ok(false))?;
+        let has_backlog = |voter| raft.is_caught_up(voter) == Ok(false);
+        let to = successor(router, raft.id(), &status, has_backlog, &leaderships)?;
+        if raft.id() != GroupId::CONTROLLER {
+            *leaderships.entry(to).or_default() += 1;
+        }
         Some(async move {
             if let Err(error) = raft.transfer_leader(to).await {
                 tracing::debug!(group = raft.id().0, %error, "leadership transfer failed");
@@ -120,19 +125,30 @@ fn rafts(router: &Router) -> Vec<raft::Group> {
     router.controller().into_iter().chain(partitions).collect()
 }
 
+/// How many of the partitions with a replica on this node each node leads.
+fn partitions_led(router: &Router) -> BTreeMap<NodeId, usize> {
+    let mut counts = BTreeMap::new();
+    for leader in router.locals().iter().filter_map(|local| local.raft().status_now().leader) {
+        *counts.entry(leader).or_default() += 1;
+    }
+    counts
+}
+
 /// Chooses the follower that becomes the leader when this node shuts down. A follower that has the whole log is
-/// preferred even if its node is slow, because writes stall until the new leader has caught up.
+/// preferred even if its node is slow, because writes stall until the new leader has caught up. Among equals, the node
+/// with the fewest `leaderships` is chosen, so that a rolling restart does not gather all of them on one node.
 fn successor(
     router: &Router,
     group: GroupId,
     status: &raft::Status,
     has_backlog: impl Fn(ReplicaId) -> bool,
+    leaderships: &BTreeMap<NodeId, usize>,
 ) -> Option<NodeId> {
     let behind = router.behind(group);
     let rank = |voter: &ReplicaId| {
         let node = voter.node();
         let has_fault = router.verdicts().of(node).fault.is_some() || !router.cut_from(node).is_empty();
-        (has_backlog(*voter), behind.contains(&node), has_fault)
+        (has_backlog(*voter), behind.contains(&node), has_fault, leaderships.get(&node).copied().unwrap_or(0))
     };
     eligible_followers(router, group, status).into_iter().min_by_key(rank).map(ReplicaId::node)
 }
@@ -161,17 +177,33 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_stopping_leader_prefers_a_successor_without_a_backlog_or_a_fault() {
+    /// The router of node 1, and the status of a group that it leads with followers on the nodes 2 and 3.
+    fn leader_of_three() -> (Router, raft::Status) {
         let router = Router::new(NodeId(1), Duration::from_millis(500));
         for node in [2, 3] {
             router.heard(NodeId(node), PeerState::default(), None);
         }
         let voters = (1..=3).map(|node| ReplicaId::new(NodeId(node), 1)).collect();
-        let status = raft::Status { leader: Some(NodeId(1)), voters, ..raft::Status::default() };
+        (router, raft::Status { leader: Some(NodeId(1)), voters, ..raft::Status::default() })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopping_leader_prefers_the_node_with_fewer_leaderships_unless_it_has_a_backlog() {
+        let (router, status) = leader_of_three();
+        let leaderships = BTreeMap::from([(NodeId(2), 6), (NodeId(3), 5)]);
+        for group in [10, 11].map(GroupId) {
+            assert_eq!(successor(&router, group, &status, |_| false, &leaderships), Some(NodeId(3)));
+            let has_backlog = |voter: ReplicaId| voter.node() == NodeId(3);
+            assert_eq!(successor(&router, group, &status, has_backlog, &leaderships), Some(NodeId(2)));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopping_leader_prefers_a_successor_without_a_backlog_or_a_fault() {
+        let (router, status) = leader_of_three();
         let successors = |with_backlog: &[u32]| {
             let has_backlog = |voter: ReplicaId| with_backlog.contains(&voter.node().0);
-            [10, 11].map(|group| successor(&router, GroupId(group), &status, has_backlog).unwrap().0)
+            [10, 11].map(|group| successor(&router, GroupId(group), &status, has_backlog, &BTreeMap::new()).unwrap().0)
         };
         assert_eq!(successors(&[]), [2, 3]);
         assert_eq!(successors(&[2]), [3, 3]);
