@@ -18,7 +18,7 @@ def pack(binary: Path = BINARY) -> tuple[Path, Path]:
 
 
 def compile_launcher(*libraries: str | Path) -> Path:
-    """Compiles a program that links the system's libraries as a release does, and runs the binary under test."""
+    """Compiles a program that links the system's C and C++ libraries, and runs the binary under test."""
     launcher = WORK / "launcher"
     source = f'#include <unistd.h>\nint main(int, char **arguments) {{ return execv("{BINARY}", arguments); }}'
     run("g++", "-o", launcher, "-Wl,--no-as-needed", *libraries, "-x", "c++", "-", input=source)
@@ -61,7 +61,8 @@ def contents(binary: Path = BINARY) -> None:
     assert run("dpkg-deb", "--field", deb, "Version") == version().replace("-", "~")
     depends = run("dpkg-deb", "--field", deb, "Depends")
     needed = max(map(int, re.findall(r"GLIBC_2\.(\d+)", run("readelf", "--version-info", binary))))
-    assert int(re.search(r"libc6 \(>= 2\.(\d+)", depends)[1]) >= needed and "libstdc++6" in depends, depends
+    assert int(re.search(r"libc6 \(>= 2\.(\d+)", depends)[1]) >= needed, depends
+    assert ("libstdc++6" in depends) == ("libstdc++" in run("readelf", "--dynamic", binary)), depends
     assert run("dpkg-deb", "--field", deb, "Recommends") == "ca-certificates"
 
 
