@@ -35,6 +35,20 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/clients/go/go.mod
+      - name: Install Python, Node.js and Java
+        run: |
+          micromamba create --yes --prefix /opt/languages --override-channels --channel conda-forge \
+            python=3.15 nodejs=26 openjdk=25
+          echo /opt/languages/bin >> "$GITHUB_PATH"
+      - name: Install Maven
+        run: |
+          curl --fail --silent --show-error \
+            https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/3.10.3/apache-maven-3.10.3-bin.tar.gz |
+            tar -xz -C /opt
+          echo /opt/apache-maven-3.10.3/bin >> "$GITHUB_PATH"
       - name: Prepare the container
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -18,7 +18,7 @@ tool() {
     "$1" --bootstrap-server "$bootstrap" "${@:2}" > "$work/out" 2>&1 || echo "code $? of $*: $(head -n 5 "$work/out")"
 }
 topics() { tool org.apache.kafka.tools.TopicCommand "$@"; }
-configs() { tool kafka.admin.ConfigCommand "$@"; }
+configs() { tool org.apache.kafka.tools.ConfigCommand "$@"; }
 groups() { tool org.apache.kafka.tools.consumer.group.ConsumerGroupCommand "$@"; }
 reassign() { tool org.apache.kafka.tools.reassign.ReassignPartitionsCommand "$@"; }
 elect() { tool org.apache.kafka.tools.LeaderElectionCommand "$@"; }

@@ -38,7 +38,7 @@ case $client in
   kafka-tools)
     echo hello | tool org.apache.kafka.tools.ConsoleProducer --topic "$client" --sync
     tool org.apache.kafka.tools.consumer.ConsoleConsumer --topic "$client" --partition 0 --offset 0 --max-messages 1 ;;
-  kafka-configs) tool kafka.admin.ConfigCommand "$@" ;;
+  kafka-configs) tool org.apache.kafka.tools.ConfigCommand "$@" ;;
   kafka-acls) tool org.apache.kafka.tools.AclCommand "$@" ;;
   *) jvm flotilla.clients.Login "$client" <(properties) "$@" ;;
 esac

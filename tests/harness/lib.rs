@@ -41,8 +41,8 @@ pub fn binary() -> PathBuf {
         return std::path::absolute(path).expect("a path");
     }
     let test = std::env::current_exe().expect("a test knows its own path");
-    let profile = test.parent().and_then(|deps| deps.parent()).expect("target/PROFILE/deps/test");
-    let path = profile.join("flotilla");
+    let build = test.ancestors().find(|directory| directory.ends_with("build"));
+    let path = build.expect("a test is below target/PROFILE/build").with_file_name("flotilla");
     assert!(path.exists(), "{} is missing: build it first (cargo build -p flotilla)", path.display());
     path
 }

@@ -10,6 +10,7 @@ const ROOT: &[&str] = &[
     ".config",
     ".github",
     ".gitignore",
+    ".python-version",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",

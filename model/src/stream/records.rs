@@ -17,7 +17,7 @@ pub(super) fn split(batch: &[u8]) -> Option<Vec<&[u8]>> {
         records.push(record);
         rest = later;
     }
-    Some(records).filter(|_| rest.is_empty())
+    rest.is_empty().then_some(records)
 }
 
 /// The key of a batch's only record.

@@ -178,7 +178,7 @@ impl Cursor {
     pub(super) fn rows(&self, number: u32) -> impl Iterator<Item = Row> + '_ {
         let parts = [Part::Identity, Part::Progress]
             .into_iter()
-            .chain(Some(Part::Delivered).filter(|_| self.delivered.sequence > 0))
+            .chain((self.delivered.sequence > 0).then_some(Part::Delivered))
             .chain(self.owners.consumers.keys().copied().map(Part::Consumer))
             .chain(self.owners.runs.keys().copied().map(Part::Owner))
             .chain(self.died.chunks().keys().copied().map(Part::Died));

@@ -1,6 +1,5 @@
 //! Plans, starts, watches and steers operations. An operation continues after its client disconnects.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -169,7 +168,7 @@ pub async fn get(State(handles): State<NodeHandles>, InPath(id): InPath<u64>) ->
 pub async fn watch(
     State(handles): State<NodeHandles>,
     InPath(id): InPath<u64>,
-) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Problem> {
+) -> Result<Sse<impl Stream<Item = Result<Event, !>>>, Problem> {
     image_with(&handles, id).await?;
     let events = futures::stream::unfold((handles, None, false), move |(handles, told, ended)| async move {
         if ended {

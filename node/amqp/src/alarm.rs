@@ -1,7 +1,6 @@
 //! Sends connection.blocked and unblocked on disk alarms, only to connections that have published.
 //! A connection that waits for a disk quota gets the same notifications.
 
-use std::convert::Infallible;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -51,7 +50,7 @@ impl<'a> Alarm<'a> {
     }
 
     /// Reports each start and end of an alarm, also while the connection reads nothing.
-    pub async fn follow(&self) -> Infallible {
+    pub async fn follow(&self) -> ! {
         let mut disks_low = self.disks_low.clone();
         while disks_low.changed().await.is_ok() {
             self.tell();

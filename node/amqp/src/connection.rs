@@ -145,7 +145,7 @@ async fn live(
     let alarm = Alarm::new(output, &shared.disks_low, blocks_notified);
     let end = tokio::select! {
         end = connection.run(&alarm, stop) => end,
-        never = alarm.follow() => match never {},
+        never = alarm.follow() => never,
     };
     close_handshake(&end, input, output).await;
     end

@@ -201,7 +201,7 @@ pub async fn of_share_group(
     let mut cursors: Vec<NamedCursorReport> = response.json()?;
     cursors.retain(|cursor| cursor.share && cursor.name == name);
     if !cursors.is_empty() {
-        response.warn_of_lack();
+        let _exit_code = response.warn_of_lack();
     }
     Ok(cursors)
 }

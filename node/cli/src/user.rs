@@ -149,7 +149,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
         Verb::Passwd { name, password_stdin } => {
             let password = new_password(password_stdin)?;
             let changed = post(address, &path(&name), &json!({ "password": password })).await?;
-            report(format, &name, "changed", &changed.json()?, Some(password).filter(|_| !password_stdin))?;
+            report(format, &name, "changed", &changed.json()?, (!password_stdin).then_some(password))?;
             if let Some(file) = password_file_of(&name) {
                 note(format!("this command line reads the password from {}: save the new one there", file.display()));
             }

@@ -16,7 +16,7 @@ mod vhosts;
 
 use axum::http::StatusCode;
 use futures::future::BoxFuture;
-use maud::{Markup, html};
+use maud::{Html, html};
 use node_cluster::access::RequiredAccess;
 
 use super::failure::Result;
@@ -62,15 +62,15 @@ enum Field {
 
 enum Step {
     /// What the action would do. Inputs in it are sent with the confirmation.
-    Plan(Markup),
+    Plan(Html),
     /// A plan that loses or skips data.
-    Warning(Markup),
+    Warning(Html),
     /// A part is done, and the browser asks for the next with the inputs in this.
-    Progress(Markup),
+    Progress(Html),
     /// What was done, and the page that shows it.
     Done(String, String),
     /// Like `Done`, with details that the audit log does not get, such as warnings or a generated password.
-    Report { message: String, details: Markup, next: String },
+    Report { message: String, details: Html, next: String },
 }
 
 const FOR_OPERATORS: &[&[Action]] = &[
@@ -142,7 +142,7 @@ impl Action {
         }
     }
 
-    fn form(&self, request: &Request) -> Markup {
+    fn form(&self, request: &Request) -> Html {
         html! {
             @for field in self.fields {
                 @match field {
@@ -175,7 +175,7 @@ impl Action {
         }
     }
 
-    fn plan(&self, request: &Request, plan: Markup, tone: &str) -> Markup {
+    fn plan(&self, request: &Request, plan: Html, tone: &str) -> Html {
         html! {
             h2 { "What will happen" }
             (self.filled(request))
@@ -188,7 +188,7 @@ impl Action {
         }
     }
 
-    fn filled(&self, request: &Request) -> Markup {
+    fn filled(&self, request: &Request) -> Html {
         html! {
             @for field in self.fields {
                 @match field {
@@ -204,15 +204,15 @@ impl Action {
     }
 }
 
-fn result(message: &str, details: Markup, next: &str) -> Markup {
+fn result(message: &str, details: Html, next: &str) -> Html {
     html! { p.notice.good role="status" { (message) } (details) p { (button(next, "Continue")) } }
 }
 
 /// Of two inputs with one name, the later counts.
-fn hidden(name: &str, value: &str) -> Markup {
+fn hidden(name: &str, value: &str) -> Html {
     html! { input type="hidden" name=(name) value=(value); }
 }
 
-fn paragraph(message: String) -> Markup {
+fn paragraph(message: String) -> Html {
     html! { p { (with_manual_links(&message)) } }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::Topic;
 use node_base::message::view::{KEY_SCHEMA_HEADER, VALUE_SCHEMA_HEADER, brief_text};
 use node_base::tasks::blocking;
@@ -41,16 +41,16 @@ pub struct DecodedRecord {
 /// The decoded start of the binary keys and values in a list, by partition and offset.
 #[derive(Default)]
 pub struct Previews {
-    keys: BTreeMap<(i32, i64), Markup>,
-    values: BTreeMap<(i32, i64), Markup>,
+    keys: BTreeMap<(i32, i64), Html>,
+    values: BTreeMap<(i32, i64), Html>,
 }
 
 impl Previews {
-    pub fn key(&self, partition: i32, offset: i64) -> Option<Markup> {
+    pub fn key(&self, partition: i32, offset: i64) -> Option<Html> {
         self.keys.get(&(partition, offset)).cloned()
     }
 
-    pub fn value(&self, partition: i32, offset: i64) -> Option<Markup> {
+    pub fn value(&self, partition: i32, offset: i64) -> Option<Html> {
         self.values.get(&(partition, offset)).cloned()
     }
 }

@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use model::controller::topology::{LogKind, Vhost};
 use node_cluster::ListenerKind;
 
@@ -87,8 +87,8 @@ pub struct Page {
     pub section: &'static str,
     pub title: String,
     /// Buttons and filters beside the title.
-    pub controls: Markup,
-    pub body: Markup,
+    pub controls: Html,
+    pub body: Html,
     /// Whether the page renews itself.
     pub is_live: bool,
     /// A download, which is sent in place of the page.
@@ -96,11 +96,11 @@ pub struct Page {
 }
 
 impl Page {
-    pub fn live(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
+    pub fn live(section: &'static str, title: &str, controls: Html, body: Html) -> Self {
         Self { status: StatusCode::OK, section, title: title.to_owned(), controls, body, is_live: true, file: None }
     }
 
-    pub fn still(section: &'static str, title: &str, controls: Markup, body: Markup) -> Self {
+    pub fn still(section: &'static str, title: &str, controls: Html, body: Html) -> Self {
         Self { is_live: false, ..Self::live(section, title, controls, body) }
     }
 
@@ -116,7 +116,7 @@ impl Page {
         }
     }
 
-    pub fn render(&self, request: &Request) -> Markup {
+    pub fn render(&self, request: &Request) -> Html {
         let here = request.with(&[]);
         let title = title_in_words(&request.handles.image(), request.text("topic"), &self.title);
         html! {
@@ -159,7 +159,7 @@ impl Page {
         }
     }
 
-    fn navigation(&self, request: &Request) -> Markup {
+    fn navigation(&self, request: &Request) -> Html {
         let current = match self.section {
             "groups" | "cursors" => "consumers",
             "acls" | "grants" | "quotas" => "access",
@@ -188,7 +188,7 @@ impl Page {
     }
 }
 
-fn who(request: &Request) -> Markup {
+fn who(request: &Request) -> Html {
     let access = &request.handles.access;
     let principal = &request.caller.principal;
     html! {
@@ -208,7 +208,7 @@ fn who(request: &Request) -> Markup {
 
 /// Names the nodes that are missing. The notice about this node is sent ahead, and the browser shows it when requests
 /// fail.
-pub fn status(request: &Request) -> Markup {
+pub fn status(request: &Request) -> Html {
     let image = request.handles.image();
     let me = request.handles.node_id();
     let scheme = if request.caller.is_encrypted() { "https" } else { "http" };

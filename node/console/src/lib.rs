@@ -96,7 +96,7 @@ async fn respond(request: Request, manual: &Manual) -> Response {
         return asset;
     }
     let page = match (request.page.as_str(), actions::find(&request.page)) {
-        ("status", _) => return Html(frame::status(&request).0).into_response(),
+        ("status", _) => return Html(frame::status(&request).into_string()).into_response(),
         ("events", _) => return tail::events(request),
         ("manual", _) => manual::show(&request, manual),
         (_, Some((action, _))) => action.page(&request).await,
@@ -105,5 +105,5 @@ async fn respond(request: Request, manual: &Manual) -> Response {
     if let Some(file) = page.file {
         return file;
     }
-    (page.status, Html(page.render(&request).0)).into_response()
+    (page.status, Html(page.render(&request).into_string())).into_response()
 }

@@ -1,11 +1,11 @@
 //! A table that sorts and pages. The node sorts all rows before it cuts out a page, and the order is part of the
 //! address, so it survives a renewal and can be shared.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node_services::monitor::Lag;
 
 use super::request::Request;
-use super::widgets::paged;
+use super::widgets::{is_empty, paged};
 
 /// What a cell is sorted by.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +47,7 @@ pub struct Listing<'a, const COLUMNS: usize> {
     /// The parameter that holds the head to sort by, after `-` for a descending order.
     order: String,
     heads: [&'a str; COLUMNS],
-    pager: Markup,
+    pager: Html,
 }
 
 impl<'a, const COLUMNS: usize> Listing<'a, COLUMNS> {
@@ -89,8 +89,8 @@ impl<'a, const COLUMNS: usize> Listing<'a, COLUMNS> {
     }
 
     /// Without rows, the text `empty` is shown.
-    pub fn table(&self, empty: &str, rows: Markup) -> Markup {
-        if rows.0.is_empty() {
+    pub fn table(&self, empty: &str, rows: Html) -> Html {
+        if is_empty(&rows) {
             return html! { p.empty { (empty) } };
         }
         html! {
@@ -103,7 +103,7 @@ impl<'a, const COLUMNS: usize> Listing<'a, COLUMNS> {
     }
 
     /// The first click puts the largest numbers first, and texts in the order of the alphabet.
-    fn head(&self, column: usize) -> Markup {
+    fn head(&self, column: usize) -> Html {
         let head = self.heads[column];
         let is_number = head.contains('#');
         let is_chosen = self.column() == Some(column);

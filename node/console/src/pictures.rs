@@ -1,6 +1,6 @@
 //! Charts of a history, the strip of a cursor, the picture of bindings, and the bars of a rebalance plan.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::balance::{Load, Plan};
 use model::exchange::{Binding, Destination};
 use node_queues::{QueueCursorView, StateCounts};
@@ -16,7 +16,7 @@ use super::widgets::{badge, moves, spaced, table};
 pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "settled"];
 
 /// Two charts, which console.js draws: the backlog, under the title `waiting`, and the rates.
-pub async fn history(request: &Request, subject: ChartTarget, waiting: &str) -> Markup {
+pub async fn history(request: &Request, subject: ChartTarget, waiting: &str) -> Html {
     let span = if request.text("span") == "day" { Span::Day } else { Span::Hour };
     let series = request.handles.monitor.history(subject, span).await;
     let is_last_partial = series.is_partial && request.handles.monitor.lacks_leader();
@@ -27,7 +27,7 @@ pub async fn history(request: &Request, subject: ChartTarget, waiting: &str) -> 
         let last = if is_last_partial { last.map(at_least) } else { last };
         html! { span class={ "line line" (colour) } data-values=(values.join(",")) { (label) " " b { (known(last)) } } }
     };
-    let chart = |title: &str, lines: Markup| {
+    let chart = |title: &str, lines: Html| {
         html! {
             figure data-first=(series.first * step) data-step=(step) {
                 figcaption { h2 { (title) } (lines) }
@@ -55,7 +55,7 @@ pub async fn history(request: &Request, subject: ChartTarget, waiting: &str) -> 
 }
 
 /// Each stretch of the log is a column, divided by the states of its messages.
-pub fn strip(request: &Request, cursor: &QueueCursorView) -> Markup {
+pub fn strip(request: &Request, cursor: &QueueCursorView) -> Html {
     let (Some(first), Some(last)) = (cursor.strip.first(), cursor.strip.last()) else {
         return html! { p.empty { "The log is empty." } };
     };
@@ -79,7 +79,7 @@ pub fn strip(request: &Request, cursor: &QueueCursorView) -> Markup {
     }
 }
 
-fn column(counts: StateCounts) -> Markup {
+fn column(counts: StateCounts) -> Html {
     let StateCounts { ready, unacked, delayed, dead, settled } = counts;
     let heights = [ready, unacked, delayed, dead, settled];
     html! {
@@ -92,7 +92,7 @@ fn column(counts: StateCounts) -> Markup {
 }
 
 /// The size of a rebalance plan, each node's load before and after it, and its first moves.
-pub fn plan(request: &Request, plan: &Plan) -> Markup {
+pub fn plan(request: &Request, plan: &Plan) -> Html {
     html! {
         p { "Moves " (counted(plan.moves.len() as u64, "partition")) " and copies " (bytes(plan.bytes())) "." }
         @if let Some(stay) = plan.stays.first() {
@@ -135,7 +135,7 @@ const MEASURES: [Measure; 5] = [
     },
 ];
 
-fn loads(plan: &Plan) -> Markup {
+fn loads(plan: &Plan) -> Html {
     let mut heads = vec!["Node"];
     heads.extend(MEASURES.map(|measure| measure.head));
     let rows = html! {
@@ -152,7 +152,7 @@ fn loads(plan: &Plan) -> Markup {
 
 impl Measure {
     /// The two values as text, and as bars that screen readers skip. All bars of a column have the same scale.
-    fn bars(&self, plan: &Plan, before: &Load, after: &Load) -> Markup {
+    fn bars(&self, plan: &Plan, before: &Load, after: &Load) -> Html {
         let largest = plan.before.values().chain(plan.after.values()).filter_map(self.value).max();
         let full = self.full.or(largest).unwrap_or(0).max(1);
         let width = |load: &Load| format!("{}%", ((self.value)(load).unwrap_or(0) * 100).div_ceil(full));
@@ -171,7 +171,7 @@ impl Measure {
 
 /// A tree for each source exchange: its keys lead to queues and exchanges. A plan shows no links to unbind, and nor
 /// does a stream's subject, which only NATS' clients change.
-pub fn bindings(request: &Request, vhost: &str, bindings: &[&Binding], can_unbind: bool) -> Markup {
+pub fn bindings(request: &Request, vhost: &str, bindings: &[&Binding], can_unbind: bool) -> Html {
     let image = request.handles.image();
     let node = |kind: &str, name: &str| {
         html! { a class={ "vertex " (kind) } href=(url(kind, &[("vhost", vhost), (kind, name)])) { (spaced(&name)) } }

@@ -1,7 +1,7 @@
 //! Records as rows of a table, for browsing, searching, the live tail and queues. Those of a Redis stream, a JetStream
 //! stream or a bucket appear as its own clients see them.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::Topic;
 use node_cluster::access::{Permit, Read};
 use node_cluster::log::{LabelledRecord, LastDeath, Uncommitted};
@@ -38,7 +38,7 @@ impl Entries {
         }
     }
 
-    pub fn row(&self, entry: &EntryReport) -> Markup {
+    pub fn row(&self, entry: &EntryReport) -> Html {
         let id = html! { a href=(record_url(&self.topic, 0, entry.offset)) { (entry.id) } };
         let subject = entry.subject.as_deref().unwrap_or_default();
         let queue = self.stream.queue();
@@ -63,7 +63,7 @@ impl Entries {
     }
 
     /// The fields or the value, on one line.
-    pub fn content(&self, entry: &EntryReport) -> Markup {
+    pub fn content(&self, entry: &EntryReport) -> Html {
         html! {
             @if self.form == EntryForm::Redis { code { (entry.fields_text()) } }
             @else if let Some(value) = &entry.value { code { (value) } }
@@ -84,7 +84,7 @@ pub async fn rows(
     decoder: &mut RecordDecoder,
     topic: &Topic,
     records: &[LabelledRecord],
-) -> Result<Vec<Markup>> {
+) -> Result<Vec<Html>> {
     let Some(entries) = Entries::of(request, topic) else {
         let binary = records.iter().filter_map(|record| binary_position(record.view.partition, &record.view)).collect();
         let previews = decoder.previews(request, &topic.name, binary).await;
@@ -95,7 +95,7 @@ pub async fn rows(
     Ok(records.iter().filter_map(|record| found.get(&record.view.offset)).map(|entry| entries.row(entry)).collect())
 }
 
-fn row(topic: &str, labelled: &LabelledRecord, previews: &Previews) -> Markup {
+fn row(topic: &str, labelled: &LabelledRecord, previews: &Previews) -> Html {
     let record = &labelled.view;
     let key = previews.key(record.partition, record.offset);
     let value = previews.value(record.partition, record.offset);
@@ -118,7 +118,7 @@ fn row(topic: &str, labelled: &LabelledRecord, previews: &Previews) -> Markup {
     }
 }
 
-pub fn nullable(text: Option<&str>) -> Markup {
+pub fn nullable(text: Option<&str>) -> Html {
     html! { @if let Some(text) = text { code { (text) } } @else { i.faint { "null" } } }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::Image;
 use regex::{Captures, Regex};
 
@@ -19,16 +19,16 @@ static REFERENCE: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Links each reference to the manual.
-pub fn with_manual_links(message: &str) -> Markup {
+pub fn with_manual_links(message: &str) -> Html {
     replace(message, manual_link)
 }
 
 /// Also replaces each generated name of a topic by a link to its queue or stream.
-pub fn with_all_links(image: &Image, message: &str) -> Markup {
+pub fn with_all_links(image: &Image, message: &str) -> Html {
     replace(message, |found| manual_link(found).or_else(|| link_to_queue(image, found)))
 }
 
-fn link_to_queue(image: &Image, found: &Captures<'_>) -> Option<Markup> {
+fn link_to_queue(image: &Image, found: &Captures<'_>) -> Option<Html> {
     let topic = found.name("topic")?.as_str();
     let queue = queue_behind(image, topic)?;
     Some(html! {
@@ -36,14 +36,14 @@ fn link_to_queue(image: &Image, found: &Captures<'_>) -> Option<Markup> {
     })
 }
 
-fn manual_link(found: &Captures<'_>) -> Option<Markup> {
+fn manual_link(found: &Captures<'_>) -> Option<Html> {
     let page = found.name("page")?.as_str();
     let anchor = found.name("anchor").map_or("", |anchor| anchor.as_str());
     Some(html! { a href=(manual_url(page, anchor)) { (&found[0]) } })
 }
 
 /// Replaces each reference for which `link` returns something, and escapes the rest of the message.
-fn replace(message: &str, link: impl Fn(&Captures<'_>) -> Option<Markup>) -> Markup {
+fn replace(message: &str, link: impl Fn(&Captures<'_>) -> Option<Html>) -> Html {
     let mut pieces = Vec::new();
     let mut position = 0;
     for found in REFERENCE.captures_iter(message) {
@@ -71,7 +71,7 @@ mod tests {
             ),
             ("mydocs/nats.md, docs/ü", "mydocs/nats.md, docs/ü"),
         ] {
-            assert_eq!(with_manual_links(message).0, expected);
+            assert_eq!(with_manual_links(message).into_string(), expected);
         }
     }
 
@@ -81,7 +81,7 @@ mod tests {
         let message = format!("{name}, {name}-0 or queue-1: run `flotilla topic describe {name}`");
         let replaced = replace(&message, |found| found.name("topic").map(|topic| html! { b { (topic.as_str()) } }));
         assert_eq!(
-            replaced.0,
+            replaced.into_string(),
             format!("<b>{name}</b>, <b>{name}</b> or queue-1: run `flotilla topic describe {name}`")
         );
     }

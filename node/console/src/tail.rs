@@ -1,7 +1,6 @@
 //! The live tail of a topic, as server-sent events. An event's id holds the offsets reached, so a browser that
 //! reconnects goes on from there.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::response::sse::Event;
@@ -34,7 +33,7 @@ pub fn events(request: Request) -> Response {
 }
 
 impl Events {
-    async fn next(mut self) -> Option<(Result<Event, Infallible>, Self)> {
+    async fn next(mut self) -> Option<(Result<Event, !>, Self)> {
         sleep(INTERVAL).await;
         if Instant::now() >= self.until || self.request.handles.is_stopping() {
             return None;
@@ -46,7 +45,7 @@ impl Events {
         self.decoder.refresh(&self.request);
         let rows = records::rows(&self.request, &mut self.decoder, &topic, &found).await.ok()?;
         // A carriage return would end a line of the event.
-        let rows: String = rows.iter().map(|row| row.0.replace('\r', "&#13;")).collect();
+        let rows: String = rows.into_iter().map(|row| row.into_string().replace('\r', "&#13;")).collect();
         Some((Ok(Event::default().id(self.tail.resume_token()).retry(INTERVAL).data(rows)), self))
     }
 }

@@ -197,7 +197,7 @@ impl Groups {
         let participants = only_group(&group)?;
         let begin = self.verify(Verification { id: id.0.to_owned(), producer, participants, adds: is_v2 }).await?;
         let pending = PendingCommit { producer, begin, commit: commit.into_inner() };
-        let connection = Some(connection).filter(|_| !is_v2);
+        let connection = (!is_v2).then_some(connection);
         match handle.request(|reply_to| GroupRequest::CommitOffsets { pending, connection, reply_to }).await? {
             // The verification was out of date. The coordinator judges the client's next try.
             Reply::Pending(Err(TransactionCode::InvalidTxnState)) => Err(TransactionError::Unverified),

@@ -91,7 +91,7 @@ async fn converse(
         client.is_here.send_replace(false);
         input.send_acks().await;
         // A client that is sent away keeps its subscriptions until it has the answers of its jobs.
-        (ended, Some(input.into_subscriptions()).filter(|_| !has_left))
+        (ended, (!has_left).then_some(input.into_subscriptions()))
     };
     let working = async {
         let ((), (ended, _subscriptions)) = join(run_jobs(begun), reading).await;

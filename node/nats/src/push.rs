@@ -2,7 +2,6 @@
 //! own node takes them, with the subscriber's permissions. The members of a deliver group wait in the cursor's wait
 //! queue.
 //! Without a group, only the subscription that holds the consumer's `PushClaim` takes messages, and all receive them.
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,7 +94,7 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
     let pushed = tokio::select! {
         biased;
         pushed = deliver(&flow, &consumer, subscriber, claim.as_ref()) => pushed,
-        never = give_up_if_stalled(&flow, claim.as_ref()) => match never {},
+        never = give_up_if_stalled(&flow, claim.as_ref()) => never,
         () = flow.beat(push.idle_heartbeat) => Ok(Ended::NotForThis),
     };
     match pushed {
@@ -107,8 +106,8 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
 
 /// Ends the flow if the client that holds `claim` has stopped reading, and another subscriber can take over. Canceling
 /// `deliver` instead would leave a page half sent, so that its messages would be repeated or overtaken.
-async fn give_up_if_stalled(flow: &Flow<'_>, claim: Option<&PushClaim>) -> Infallible {
-    let Some(claim) = claim else { return std::future::pending().await };
+async fn give_up_if_stalled(flow: &Flow<'_>, claim: Option<&PushClaim>) -> ! {
+    let Some(claim) = claim else { std::future::pending().await };
     loop {
         let before = flow.sent.lock().sequences;
         sleep(STALL_TIMEOUT).await;

@@ -15,7 +15,7 @@ pub struct Parts<'a> {
 /// `fields` are names and values in turn. `value_field` is the topic's config. The header `REDIS_VALUE` takes
 /// the place of the field that becomes the value.
 pub fn to_parts<'a>(fields: &'a [Bytes], value_field: &str) -> Parts<'a> {
-    let mut headers: Vec<_> = fields.chunks_exact(2).map(|field| (&field[0][..], Some(&field[1][..]))).collect();
+    let mut headers: Vec<_> = fields.as_chunks().0.iter().map(|[name, value]| (&name[..], Some(&value[..]))).collect();
     let place = match value_field {
         // Such names have a meaning in a record with a value.
         _ if headers.iter().any(|(name, _)| *name == REDIS_VALUE || name.starts_with(RESERVED)) => None,

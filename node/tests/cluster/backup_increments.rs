@@ -1,6 +1,5 @@
 //! A node copies its cluster through its peers, again and again, into a sink that keeps the earlier frames.
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::io::Cursor;
 use std::time::Duration;
@@ -25,13 +24,13 @@ struct Memory {
 }
 
 impl Sink for Memory {
-    type Error = Infallible;
+    type Error = !;
 
     fn held(&self) -> BTreeMap<GroupId, Held> {
         self.held.clone()
     }
 
-    async fn write(&mut self, piece: Piece) -> Result<(), Infallible> {
+    async fn write(&mut self, piece: Piece) -> Result<(), !> {
         if self.hangs_at == Some(piece.group) {
             pending::<()>().await;
         }
@@ -39,21 +38,21 @@ impl Sink for Memory {
         Ok(())
     }
 
-    fn discard(&mut self, group: GroupId) -> Result<(), Infallible> {
+    fn discard(&mut self, group: GroupId) -> Result<(), !> {
         self.pieces.retain(|piece| piece.group != group);
         Ok(())
     }
 }
 
 impl Memory {
-    async fn attempt(&mut self, handles: &NodeHandles) -> Result<Copied, CopyError<Infallible>> {
+    async fn attempt(&mut self, handles: &NodeHandles) -> Result<Copied, CopyError<!>> {
         self.pieces.clear();
         let on_event = |_: CopyEvent| {};
         let options = CopyOptions { is_partial: true, on_event: &on_event, interrupted: Box::pin(pending::<()>()) };
         copy_cluster(&handles.backups, self, options).await
     }
 
-    async fn copy(&mut self, handles: &NodeHandles) -> Result<Copied, CopyError<Infallible>> {
+    async fn copy(&mut self, handles: &NodeHandles) -> Result<Copied, CopyError<!>> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let copied = loop {
             match self.attempt(handles).await {

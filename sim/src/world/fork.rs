@@ -142,7 +142,7 @@ async fn write(handles: NodeHandles) {
     };
 
     let writer = &Caller::owner();
-    for number in 0_u64.. {
+    for number in 0..=u64::MAX {
         let value = number.to_be_bytes();
         let record = NewRecord {
             topic: topic.clone(),

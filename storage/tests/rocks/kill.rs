@@ -88,7 +88,7 @@ async fn write_until_killed() {
     for group in GROUPS {
         scripts.push(Script::new(seed, group, support::ids(&reader, group).await));
     }
-    for number in 1u64.. {
+    for number in 1..=u64::MAX {
         for (script, group) in scripts.iter_mut().zip(GROUPS) {
             let report = move |result: Result<(), storage::Closed>| {
                 result.expect("the store works");

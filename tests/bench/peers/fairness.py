@@ -99,6 +99,6 @@ def set_quota(cluster: Cluster, client_id: str, quota: str) -> None:
     if cluster.binary:
         cluster.run([cluster.binary, "quota", "set", "--client-id", client_id, quota], 0)
     else:
-        tool = programs.java(programs.kafka_jars(), "kafka.admin.ConfigCommand", clients.KAFKA_LOGGING)
+        tool = programs.java(programs.kafka_jars(), "org.apache.kafka.tools.ConfigCommand", clients.KAFKA_LOGGING)
         cluster.run([*tool, "--bootstrap-server", joined(cluster.urls), "--alter", "--client", client_id,
                      "--add-config", quota], 0)

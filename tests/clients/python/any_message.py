@@ -26,6 +26,7 @@ from plan import BOOTSTRAP, LONG, Report, expect
 SEED = int(os.environ.get("FLOTILLA_SEED", "1"))
 PATIENCE_S = 60
 FRAME_MIN, FRAME_MAX, MIB = 4096, 131_072, 1 << 20
+pika.spec.FRAME_MIN_SIZE = FRAME_MIN  # pika has RabbitMQ's minimum of 8 KiB, but other clients may ask for less.
 ENVELOPE, PROPERTIES = b"flotilla.envelope", b"amqp.properties"
 ADDED = re.compile(rb"amqp\.(exchange|routing-key|converted)|kafka\.key|redis\.value|x-.*|Nats-.*")
 OWN = re.compile(rb"x-(stream-offset|delivery-count|death|(first|last)-death-(queue|reason|exchange))")
@@ -98,16 +99,18 @@ def channel(frame_max=FRAME_MAX, is_strict=True):
     parameters.frame_max, parameters.heartbeat = frame_max, 0
     parameters.client_properties = {"platform": "golang"} if is_strict else None
     connection = pika.BlockingConnection(parameters)
-    read = connection._impl._read_frame
+    inner = connection._impl
+    process, received = inner._process_frame, inner.bytes_received
 
-    def read_strictly():
-        size, frame = read()
+    def process_strictly(frame):
+        nonlocal received
+        size, received = inner.bytes_received - received, inner.bytes_received
         assert size <= frame_max or not is_strict, f"a frame of {size} bytes"
         if isinstance(frame, pika.frame.Header):
             frame.properties.is_oversized = size > frame_max
-        return size, frame
+        process(frame)
 
-    connection._impl._read_frame = read_strictly
+    inner._process_frame = process_strictly
     return connection.channel()
 
 

@@ -18,7 +18,8 @@ from confluent_kafka.admin import AdminClient
 
 PATIENCE = 30
 KAFKA = {"bootstrap.servers": os.environ["FLOTILLA_BOOTSTRAP"]}
-CONNECTION = pika.BlockingConnection(pika.URLParameters(os.environ["FLOTILLA_AMQP"] + "/%2F?heartbeat=0"))
+PARAMETERS = pika.URLParameters(os.environ["FLOTILLA_AMQP"] + "/%2F?heartbeat=0")
+CONNECTION = pika.BlockingConnection(PARAMETERS)
 
 
 def flotilla(*words: str) -> str:
@@ -68,8 +69,10 @@ class Queue:
 
 
 def refusal(name: str, arguments: dict[str, object]) -> str:
+    # pika would raise the error again when the shared connection next processes its events.
     try:
-        CONNECTION.channel().queue_declare(name, durable=True, arguments=arguments)
+        with pika.BlockingConnection(PARAMETERS) as connection:
+            connection.channel().queue_declare(name, durable=True, arguments=arguments)
     except pika.exceptions.ChannelClosedByBroker as closed:
         assert closed.reply_code == 406, closed
         return str(closed.reply_text)

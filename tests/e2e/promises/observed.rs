@@ -99,7 +99,7 @@ pub fn kafka(cluster: &Cluster) -> Promises {
     stream.read_exact(&mut answer).expect("all of it");
     // Correlation, error and count stand before the rows.
     let number = |row: &[u8], at: usize| i16::from_be_bytes([row[at], row[at + 1]]);
-    let rows = answer[10..].chunks_exact(6).map(|row| (number(row, 0), number(row, 2), number(row, 4)));
+    let rows = answer[10..].as_chunks::<6>().0.iter().map(|row| (number(row, 0), number(row, 2), number(row, 4)));
     rows.flat_map(|(key, min, max)| (min..=max).map(move |version| format!("kafka {key} version {version}"))).collect()
 }
 

@@ -110,6 +110,7 @@ class LateReader(Worker):
 class Churner(Worker):
     def __init__(self, cluster: SecureCluster, application: Callable[[SecureCluster, str], None], rate: float) -> None:
         def session() -> Session:
-            yield application(cluster, f"{application.__name__}-{self.steps}")
+            application(cluster, f"{application.__name__}-{self.steps}")
+            yield
 
         super().__init__(f"churn of {application.__name__}", session, rate)

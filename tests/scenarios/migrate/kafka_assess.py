@@ -90,7 +90,7 @@ def the_file_of_acls_and_quotas_can_be_applied(kafka: Kafka) -> None:
     dry_run = command(kafka, "auditor")
     add_acl(kafka, "topic", "shop.", "prefixed", "User:ann", "*", "read", "allow")
     add_acl(kafka, "topic", "shop.cards", "literal", "User:ann", "127.0.0.1", "read", "deny")
-    output(*kafka_program("kafka.admin.ConfigCommand"), "--bootstrap-server", kafka.bootstrap, "--alter",
+    output(*kafka_program("org.apache.kafka.tools.ConfigCommand"), "--bootstrap-server", kafka.bootstrap, "--alter",
            "--user", "ann", "--client-defaults", "--add-config", "producer_byte_rate=1048576,request_percentage=12.5")
     file = new_path("acls.toml")
     changes = named(assess(*dry_run, "--acl-file", file), "changes")

@@ -39,7 +39,8 @@ def findings(url: str, only: str, status: int) -> list[dict[str, Any]]:
 
 
 def alter(kafka: Kafka, *words: str) -> None:
-    output(*kafka_program("kafka.admin.ConfigCommand"), "--bootstrap-server", kafka.bootstrap, "--alter", *words)
+    output(*kafka_program("org.apache.kafka.tools.ConfigCommand"), "--bootstrap-server", kafka.bootstrap, "--alter",
+           *words)
 
 
 @scenario

@@ -21,7 +21,7 @@ fn with_records(batch: &Bytes, records: &[(u32, u32)]) -> Bytes {
 
 fn records(batch: &LiveBatch) -> Vec<(u32, u32)> {
     let number = |bytes: &[u8]| u32::from_le_bytes(bytes.try_into().unwrap());
-    let body = batch.bytes[BATCH_HEADER_BYTES..].chunks_exact(RECORD_BYTES);
+    let body = batch.bytes[BATCH_HEADER_BYTES..].as_chunks::<RECORD_BYTES>().0.iter();
     body.map(|record| (number(&record[..4]), number(&record[4..]))).collect()
 }
 

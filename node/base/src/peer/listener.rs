@@ -4,7 +4,6 @@
 mod lane;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +88,7 @@ pub trait Services: Send + Sync + 'static {
 struct OpenLanes {
     /// The newest connection of each node and lane. Replacing an entry ends the previous connection, which a node that
     /// lost power or was cut off cannot close itself.
-    newest: BTreeMap<(NodeId, Lane), oneshot::Sender<Infallible>>,
+    newest: BTreeMap<(NodeId, Lane), oneshot::Sender<!>>,
     /// The bulk connections that main connections are waiting for.
     expected: BTreeMap<(NodeId, Lane), oneshot::Sender<BulkConnection>>,
 }
@@ -97,7 +96,7 @@ struct OpenLanes {
 struct BulkConnection {
     stream: Stream,
     /// Keeps the task that accepted the connection alive, so that the connection counts toward the limit.
-    in_use: oneshot::Sender<Infallible>,
+    in_use: oneshot::Sender<!>,
 }
 
 /// What all connections share.

@@ -15,7 +15,7 @@ mod users;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::NodeId;
 use model::controller::Image;
 use model::controller::security::{Authorization, Security, SecurityChange};
@@ -43,7 +43,7 @@ async fn commit(request: &Request, change: SecurityChange) -> Result<Vec<NodeId>
     Ok(Box::pin(request.handles.cluster.security().secure_one(&request.caller, change)).await?)
 }
 
-fn report(message: String, next: String, lagging: &[NodeId], details: Markup) -> Step {
+fn report(message: String, next: String, lagging: &[NodeId], details: Html) -> Step {
     let details = html! {
         @for node in lagging {
             (warning(&format!("node {node} has not confirmed the change, and may still use the old settings")))
@@ -53,7 +53,7 @@ fn report(message: String, next: String, lagging: &[NodeId], details: Markup) ->
     Step::Report { message, details, next }
 }
 
-fn warning_if_unenforced(request: &Request) -> Markup {
+fn warning_if_unenforced(request: &Request) -> Html {
     html! {
         @if request.handles.access.switches().authorization != Authorization::Closed {
             (warning("permissions are not enforced until you enable authorization with `flotilla acl mode closed`"))
@@ -62,6 +62,6 @@ fn warning_if_unenforced(request: &Request) -> Markup {
 }
 
 /// A text with a password. The browser removes the element when it leaves the page (`console.js`).
-fn secret(title: &str, text: &str) -> Markup {
+fn secret(title: &str, text: &str) -> Html {
     html! { div.example.secret { h3 { (title) } button.copy type="button" { "Copy" } pre { code { (text) } } } }
 }

@@ -1,7 +1,7 @@
 //! A form's settings: an input for each key that is offered, and lines of `name=value` for all others.
 //! In the field `configs`, the input of `retention.ms` is the parameter `configs.retention.ms`.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node_base::config::units::Unit;
 
 use super::hidden;
@@ -10,7 +10,7 @@ use crate::references::with_manual_links;
 use crate::request::Request;
 use crate::settings::{EMPTY, Offer};
 
-pub fn inputs(request: &Request, field: &str, label: &str, offers: &[Offer]) -> Markup {
+pub fn inputs(request: &Request, field: &str, label: &str, offers: &[Offer]) -> Html {
     let is_folded = |offer: &&Offer| offer.is_rare && text(request, field, offer).is_empty();
     let (folded, shown): (Vec<_>, Vec<_>) = offers.iter().partition(is_folded);
     html! {
@@ -30,7 +30,7 @@ pub fn inputs(request: &Request, field: &str, label: &str, offers: &[Offer]) -> 
     }
 }
 
-pub fn input(request: &Request, field: &str, offer: &Offer) -> Markup {
+pub fn input(request: &Request, field: &str, offer: &Offer) -> Html {
     let name = parameter(field, offer);
     let list = (!offer.choices.is_empty()).then(|| format!("{name}.choices"));
     html! {
@@ -53,7 +53,7 @@ pub fn input(request: &Request, field: &str, offer: &Offer) -> Markup {
 }
 
 /// Carries the inputs from the form through the plan.
-pub fn filled(request: &Request, field: &str, offers: &[Offer]) -> Markup {
+pub fn filled(request: &Request, field: &str, offers: &[Offer]) -> Html {
     html! {
         (hidden(field, request.text(field)))
         @for offer in offers { (hidden(&parameter(field, offer), text(request, field, offer))) }

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::topology::Queue;
 use node_cluster::access::{Read, Write};
 use node_delivery::require_cursor;
@@ -107,7 +107,7 @@ async fn redrive(request: &Request) -> Result<Step> {
     }
 }
 
-async fn origins(request: &Request, queue: &Arc<Queue>, wanted: u64) -> Result<Markup> {
+async fn origins(request: &Request, queue: &Arc<Queue>, wanted: u64) -> Result<Html> {
     let origins = request.handles.queues.inspection().origins(queue, wanted as usize).await?;
     let seen: u64 = origins.values().sum();
     let rows = html! {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::security::Resource;
 use model::controller::topology::TopologyChange;
 use model::controller::{NewTopic, TopologyCommand};
@@ -298,7 +298,7 @@ pub(super) fn arguments(request: &Request, owner: ArgumentsOf, note: impl FnMut(
 }
 
 /// The settings as the cluster gets them. `notes` say how they were understood.
-pub(super) fn understood(settings: &BTreeMap<String, impl Display>, notes: &[String]) -> Markup {
+pub(super) fn understood(settings: &BTreeMap<String, impl Display>, notes: &[String]) -> Html {
     html! {
         @if !settings.is_empty() { pre { @for (name, value) in settings { (name) "=" (value.to_string()) "\n" } } }
         @for note in notes { p.faint { (note) } }
@@ -306,12 +306,12 @@ pub(super) fn understood(settings: &BTreeMap<String, impl Display>, notes: &[Str
 }
 
 /// Says why a rule may not do what its author meant. Empty if there is no such reason.
-pub(super) fn rule_warnings(request: &Request, rule: Rule<'_>) -> Markup {
+pub(super) fn rule_warnings(request: &Request, rule: Rule<'_>) -> Html {
     let warnings = request.handles.rule_warnings(&request.caller, rule);
     html! { @for text in &warnings { (warning(text)) } }
 }
 
-fn creation(what: &str, settings: &BTreeMap<String, impl Display>, notes: &[String], warnings: Markup) -> Step {
+fn creation(what: &str, settings: &BTreeMap<String, impl Display>, notes: &[String], warnings: Html) -> Step {
     Step::Plan(html! { p { "Creates " (what) "." } (understood(settings, notes)) (warnings) })
 }
 

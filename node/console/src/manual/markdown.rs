@@ -3,7 +3,7 @@
 //! Invariants: maud writes every element, so no HTML of the source reaches the browser. Of that HTML, only the name in
 //! `<a id="NAME">` is used. A link leads to a page of the manual or to an HTTP address, or else it is shown as text.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag};
 
 use super::Manual;
@@ -11,7 +11,7 @@ use crate::text::manual_url;
 
 pub struct RenderedPage {
     /// The page without its title.
-    pub body: Markup,
+    pub body: Html,
     pub sections: Vec<Section>,
 }
 
@@ -49,8 +49,8 @@ struct Renderer<'a> {
 
 impl Renderer<'_> {
     /// Renders the events up to the end of the current element.
-    fn children(&mut self) -> Markup {
-        let mut children = Markup::default();
+    fn children(&mut self) -> Html {
+        let mut children = Vec::new();
         while let Some(event) = self.events.next() {
             let child = match event {
                 Event::Start(tag) => self.element(tag),
@@ -64,17 +64,17 @@ impl Renderer<'_> {
                 // Only extensions that are not enabled have other events.
                 _ => continue,
             };
-            children.0.push_str(&child.0);
+            children.push(child);
         }
-        children
+        html! { @for child in &children { (child) } }
     }
 
-    fn text(&mut self, text: &str) -> Markup {
+    fn text(&mut self, text: &str) -> Html {
         self.plain_text.push_str(text);
         html! { (text) }
     }
 
-    fn element(&mut self, tag: Tag<'_>) -> Markup {
+    fn element(&mut self, tag: Tag<'_>) -> Html {
         if matches!(tag, Tag::TableHead | Tag::TableRow) {
             self.is_in_table_head = matches!(tag, Tag::TableHead);
         }
@@ -106,7 +106,7 @@ impl Renderer<'_> {
         }
     }
 
-    fn heading(&mut self, level: HeadingLevel, title: String, inner: Markup) -> Markup {
+    fn heading(&mut self, level: HeadingLevel, title: String, inner: Html) -> Html {
         let id = heading_id(&title, &self.heading_ids);
         self.heading_ids.push(id.clone());
         if level == HeadingLevel::H2 {
@@ -122,7 +122,7 @@ impl Renderer<'_> {
         }
     }
 
-    fn link(&self, address: &str, label: &str, inner: Markup) -> Markup {
+    fn link(&self, address: &str, label: &str, inner: Html) -> Html {
         if address.starts_with("https://") || address.starts_with("http://") {
             return html! { a href=(address) { (inner) } };
         }
@@ -154,7 +154,7 @@ fn heading_id(title: &str, taken: &[String]) -> String {
 }
 
 /// `<a id="NAME">` keeps the old links to a renamed heading working. All other HTML, such as a comment, is dropped.
-fn explicit_anchor(source: &str) -> Markup {
+fn explicit_anchor(source: &str) -> Html {
     let name = source.trim().strip_prefix("<a id=\"").and_then(|rest| rest.strip_suffix("\">"));
     html! { @if let Some(name) = name { a id=(name) {} } }
 }
@@ -193,7 +193,7 @@ mod tests {
 
     fn check(cases: &[(&str, &str)]) {
         for (markdown, expected) in cases {
-            assert_eq!(render(&MANUAL, PAGE, markdown).body.0, *expected, "{markdown}");
+            assert_eq!(render(&MANUAL, PAGE, markdown).body.into_string(), *expected, "{markdown}");
         }
     }
 
@@ -218,7 +218,7 @@ mod tests {
             ("![A `b`](a.png)", r#"<p><img src="manual?page=docs%2Foperate%2Fa.png" alt="A b"></p>"#),
             ("![a](https://example.org/a.png)", r#"<p><a href="https://example.org/a.png">a</a></p>"#),
         ]);
-        assert!(!render(&MANUAL, PAGE, "[a](javascript:b)").body.0.contains("href"));
+        assert!(!render(&MANUAL, PAGE, "[a](javascript:b)").body.into_string().contains("href"));
     }
 
     #[test]

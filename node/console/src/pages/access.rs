@@ -4,7 +4,7 @@ pub mod decisions;
 pub mod rules;
 pub mod users;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::security::Authorization;
 
 use crate::frame::Page;
@@ -21,7 +21,7 @@ const TABS: [[&str; 2]; 6] = [
 ];
 
 /// Puts the tabs and the authorization mode above `body`.
-fn tabbed(request: &Request, title: &str, controls: Markup, body: Markup) -> Page {
+fn tabbed(request: &Request, title: &str, controls: Html, body: Html) -> Page {
     let switches = request.handles.access.switches();
     let (tone, mode) = match switches.authorization {
         Authorization::Open => ("warn", "Authorization is disabled (mode: open). Permissions are not enforced."),

@@ -1,6 +1,6 @@
 //! The card of the automatic repair and balancing: what runs or why it waits, and the pinned partitions.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node_cluster::AutomationStatus;
 
 use crate::references::with_all_links;
@@ -8,7 +8,7 @@ use crate::request::Request;
 use crate::text::{counted, duration, sentence, url};
 use crate::widgets::{badge, button, card, paged, partition_link, table};
 
-pub async fn overview(request: &Request) -> Markup {
+pub async fn overview(request: &Request) -> Html {
     let report = request.handles.cluster.automation().report().await;
     let image = request.handles.image();
     let operation = report.operation.and_then(|id| image.operations.get(&id));
@@ -44,7 +44,7 @@ pub async fn overview(request: &Request) -> Markup {
 }
 
 /// The list of pinned partitions, which is omitted if there are none.
-fn pins(request: &Request) -> Markup {
+fn pins(request: &Request) -> Html {
     let pins = request.handles.cluster.automation().pins();
     if pins.is_empty() {
         return html! {};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::Topic;
 use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::access::{Permit, Read};
@@ -60,7 +60,7 @@ pub async fn search(request: &Request) -> Result<Page> {
 }
 
 /// The newest records, or those beside a place.
-async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
+async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Html> {
     let (towards, place) = turn(request).unwrap_or((BrowseDirection::Older, ""));
     let page = request.handles.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
     let end = html! {
@@ -83,7 +83,7 @@ async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<M
 
 /// The newest entries of a stream or a bucket, or those from the offset `at` back; of one subject or key, if `filter`
 /// names it.
-pub async fn entry_rows(request: &Request, entries: &Entries) -> Result<Markup> {
+pub async fn entry_rows(request: &Request, entries: &Entries) -> Result<Html> {
     let filter = request.given("filter");
     let query = EntryQuery { from: request.number("at")?, newest_first: true, limit: ROWS, filter };
     let page = request.handles.queues.inspection().entries(&entries.stream, query).await?;
@@ -102,7 +102,7 @@ pub fn turn(request: &Request) -> Option<(BrowseDirection, &str)> {
 }
 
 /// One step of a search. Its last row fetches the next step: at once, or on a click when a page of records is full.
-async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
+async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Html> {
     let from =
         if request.given("from").is_some() { request.position("from")? } else { StartPosition::At(SeekTo::Start) };
     let [key, header, value] = ["key", "header", "value"].map(|name| request.text(name).to_owned());
@@ -149,12 +149,12 @@ pub fn tail(request: &Request) -> Result<Page> {
     Ok(Page::still("topics", &format!("Live tail of {}", topic.name), controls, body))
 }
 
-fn scope(request: &Request, topic: &Topic) -> Markup {
+fn scope(request: &Request, topic: &Topic) -> Html {
     let is_cut = request.given("partition").is_none() && topic.partitions.len() > FOLLOWED_MAX;
     html! { @if is_cut { " of the first " (FOLLOWED_MAX) " partitions" } }
 }
 
-fn last_row(content: Markup) -> Markup {
+fn last_row(content: Html) -> Html {
     html! { tr { td.last colspan=(heads(None).len()) { div { (content) } } } }
 }
 
@@ -163,6 +163,6 @@ fn beside(request: &Request, page: &str) -> String {
     url(page, &[("topic", request.text("topic")), ("partition", request.text("partition"))])
 }
 
-pub fn controls(request: &Request, page: &str, label: &str) -> Markup {
+pub fn controls(request: &Request, page: &str, label: &str) -> Html {
     html! { (button(&beside(request, page), label)) (button(&url("topic", &[("topic", request.text("topic"))]), "Topic")) }
 }

@@ -1,6 +1,6 @@
 //! Raft groups as their leaders see them, and operations with their progress.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::{Operation, OperationKind, OperationState};
 use model::{GroupId, NodeId};
 use node_base::config::units::{SeekTo, StartPosition};
@@ -86,7 +86,7 @@ pub async fn rafts(request: &Request) -> Result<Page> {
     Ok(Page::live("rafts", "Raft groups", controls, body))
 }
 
-fn raft(request: &Request, state: &LogState) -> Markup {
+fn raft(request: &Request, state: &LogState) -> Html {
     html! {
         td { @if state.asleep { span.faint { "sleeping" } } @else { "awake" } }
         td { span.badges { @for replica in &state.replicas {
@@ -111,7 +111,7 @@ pub async fn operations(request: &Request) -> Result<Page> {
     Ok(Page::live("operations", "Operations", button("rebalance?step=plan", "Rebalance"), body))
 }
 
-fn operation(request: &Request, operation: &Operation) -> Markup {
+fn operation(request: &Request, operation: &Operation) -> Html {
     let Operation { id, total, finished, .. } = *operation;
     let kind = match operation.kind {
         OperationKind::Rebalance => "Rebalance".to_owned(),

@@ -1,6 +1,6 @@
 //! The settings that the cluster stores, for all nodes or for one, and their latest changes.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node_cluster::Setting;
 
 use crate::failure::Result;
@@ -61,7 +61,7 @@ pub fn page(request: &Request) -> Result<Page> {
     Ok(Page::live("configs", "Cluster configs", filter(request), body))
 }
 
-fn changes(request: &Request) -> Markup {
+fn changes(request: &Request) -> Html {
     let matches = request.filter();
     let changes = request.handles.cluster.settings().changes().into_iter().filter(|change| matches(&change.key));
     let mut listing = Listing::new(request, "changes", ["Time", "Resource", "Config", "=Before", "=After"]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node_cluster::ListenerKind;
 
 use crate::frame::Page;
@@ -52,7 +52,7 @@ impl Required {
             .replace("$NATS_URL", &format!("{nats}://{user}$NATS"))
     }
 
-    fn instructions(self) -> Markup {
+    fn instructions(self) -> Html {
         html! {
             @if self.tls {
                 p.note {
@@ -77,7 +77,7 @@ pub fn page(request: &Request) -> Page {
     Page::still("connect", "Connect", html! {}, examples(request))
 }
 
-pub fn examples(request: &Request) -> Markup {
+pub fn examples(request: &Request) -> Html {
     let switches = request.handles.access.switches();
     let required = Required { tls: switches.tls_required, login: switches.requires_login() };
     let image = request.handles.image();

@@ -1,6 +1,6 @@
 //! The client connections of all nodes and protocols, and AMQP's channels and consumers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::quotas::{Quotas, quota_value};
 use node_base::config::units::show_quota;
 use node_cluster::{
@@ -75,7 +75,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     Ok(Page::live("connections", "Connections", html! { (filter(request)) (button("channels", "Channels")) }, body))
 }
 
-fn busiest_users(users: &[UserTraffic<'_>]) -> Markup {
+fn busiest_users(users: &[UserTraffic<'_>]) -> Html {
     let rows = html! {
         @for sum in users.iter().take(BUSIEST) {
             @let rate = |rate: u64| if sum.partial { at_least(bytes(rate)) } else { bytes(rate) };
@@ -91,7 +91,7 @@ fn busiest_users(users: &[UserTraffic<'_>]) -> Markup {
     html! { @if !users.is_empty() { (card("Busiest users", table(&heads, "", rows))) } }
 }
 
-fn quota_table(request: &Request, quotas: &Quotas) -> Markup {
+fn quota_table(request: &Request, quotas: &Quotas) -> Html {
     let mut all = Vec::new();
     for (entity, values) in quotas.iter() {
         all.extend(values.iter().map(|(key, value)| (entity.to_string(), key.name(), *value)));
@@ -155,7 +155,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     Ok(Page::live("connections", &client(connection), close, body))
 }
 
-fn channel_table(request: &Request, all: &Channels) -> Markup {
+fn channel_table(request: &Request, all: &Channels) -> Html {
     let heads = ["Client", "#Channel", "#Unacknowledged", "#Prefetch", "#Consumers", "#Unconfirmed", "Mode"];
     let mut listing = Listing::new(request, "page", heads);
     let channels = listing.page(each(all), |(connection, channel)| {
@@ -188,7 +188,7 @@ fn channel_table(request: &Request, all: &Channels) -> Markup {
     listing.table("No channels found.", rows)
 }
 
-fn consumer_table(request: &Request, all: &Channels) -> Markup {
+fn consumer_table(request: &Request, all: &Channels) -> Html {
     let image = request.handles.image();
     let mut consumers = Vec::new();
     for (_, channel) in each(all) {
@@ -245,7 +245,7 @@ fn address(connection: &ConnectionReport) -> String {
     format!("{}:{}", connection.peer_host, connection.peer_port)
 }
 
-fn link(connection: &ConnectionReport) -> Markup {
+fn link(connection: &ConnectionReport) -> Html {
     html! {
         a.name href=(url("connection", &[("connection", &connection.name)])) { (spaced(&client(connection))) }
         @if let Some(product) = connection.client.get("product") { " " span.faint.name { (product) } }

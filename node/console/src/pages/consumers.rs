@@ -1,6 +1,6 @@
 //! The consumers of all protocols in one list, and the cells with which other pages show some of them.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::topology::{DEFAULT_VHOST, LogKind};
 use node_services::monitor::{ConsumedLog, ConsumerKind, ConsumerList, ConsumerStatus};
 
@@ -60,7 +60,7 @@ fn part_of(kind: ConsumerKind) -> &'static str {
 }
 
 /// Says what a list of consumers lacks.
-pub fn notices(lacks: &[String]) -> Markup {
+pub fn notices(lacks: &[String]) -> Html {
     html! { @for lack in lacks { (incomplete(Some(lack.as_str()))) } }
 }
 
@@ -79,7 +79,7 @@ pub fn address(name: &str, kind: ConsumerKind, log: Option<&ConsumedLog>) -> Str
 }
 
 /// The cells under the heads Consumer, Lag, Behind and Kind.
-pub fn cells(consumer: &ConsumerStatus) -> Markup {
+pub fn cells(consumer: &ConsumerStatus) -> Html {
     html! {
         td { a.name href=(address(&consumer.name, consumer.kind, consumer.log.as_ref())) { (spaced(&consumer.name)) } }
         (lag_cells(consumer.lag()))
@@ -92,7 +92,7 @@ pub fn cells(consumer: &ConsumerStatus) -> Markup {
 }
 
 /// The cell under the head Reads.
-pub fn log_cell(consumer: &ConsumerStatus) -> Markup {
+pub fn log_cell(consumer: &ConsumerStatus) -> Html {
     let Some(log) = &consumer.log else { return html! { td.faint { (ABSENT) } } };
     let kind = LogKind::of_key(&log.kind).unwrap_or(LogKind::Topic);
     let address = if kind == LogKind::Topic {
@@ -109,7 +109,7 @@ pub fn log_cell(consumer: &ConsumerStatus) -> Markup {
     }
 }
 
-fn counts(consumer: &ConsumerStatus) -> Markup {
+fn counts(consumer: &ConsumerStatus) -> Html {
     let waiting = consumer.waiting.map(count).map(|figure| if consumer.partial { at_least(figure) } else { figure });
     let in_flight = if consumer.kind == ConsumerKind::KafkaGroup {
         ABSENT.to_owned()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::PartitionIndex;
 use node_cluster::access::{Describe, Read};
 use node_delivery::{CursorConsumer, CursorMessage, CursorMessageState, NamedCursorDetail, NamedCursorReport};
@@ -82,7 +82,7 @@ fn counts(cursor: &NamedCursorReport) -> [(&'static str, Option<u64>); 4] {
     ]
 }
 
-fn notices(cursor: &NamedCursorReport) -> Markup {
+fn notices(cursor: &NamedCursorReport) -> Html {
     let figures = cursor.figures.unwrap_or_default();
     let why_waiting = match cursor.share {
         true => {
@@ -127,7 +127,7 @@ fn messages(
     entries: Option<&Entries>,
     found: &BTreeMap<i64, EntryReport>,
     previews: &Previews,
-) -> Markup {
+) -> Html {
     let form = entries.map(|entries| entries.form);
     let (first, last) = match form {
         None => ("#Offset", "Value"),
@@ -179,7 +179,7 @@ fn messages(
     card("Messages", body)
 }
 
-fn consumer_table(request: &Request, consumers: &[CursorConsumer]) -> Markup {
+fn consumer_table(request: &Request, consumers: &[CursorConsumer]) -> Html {
     let mut listing = Listing::new(request, "consumers", ["Consumer", "#Pending", "Last seen"]);
     let consumers =
         listing.page(consumers, |it| [Key::text(&it.name), Key::number(it.pending), Key::number(it.seen_ms)]);
@@ -195,7 +195,7 @@ fn consumer_table(request: &Request, consumers: &[CursorConsumer]) -> Markup {
     card("Consumers", listing.table("No consumers found.", rows))
 }
 
-fn settings(request: &Request, cursor: &NamedCursorReport) -> Markup {
+fn settings(request: &Request, cursor: &NamedCursorReport) -> Html {
     let rules: Vec<(String, String)> = cursor.rules.clone().into_iter().collect();
     let body = html! {
         @if rules.is_empty() { p.empty { "All settings have their default values." } } @else { (fields(&rules)) }

@@ -1,6 +1,6 @@
 //! Exchanges, and their bindings as a picture.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::topology::{DEFAULT_VHOST, Exchange, RESERVED};
 use model::exchange::Binding;
 
@@ -79,7 +79,7 @@ pub fn one(request: &Request) -> Result<Page> {
 }
 
 /// One page of the bindings whose source, key or destination matches the filter.
-fn picture(request: &Request, exchanges: &[(&str, &Exchange)]) -> Markup {
+fn picture(request: &Request, exchanges: &[(&str, &Exchange)]) -> Html {
     let matches = request.filter();
     let image = request.handles.image();
     let mut all = Vec::new();

@@ -1,6 +1,6 @@
 //! What needs attention: findings and backlogs, the gravest first, and those of one kind folded into one row.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node_services::monitor::{Backlog, ConsumerKind, Finding, FindingKind, Severity};
 
 use super::consumers;
@@ -19,11 +19,11 @@ enum Item<'a> {
 struct Words {
     what: String,
     advice: String,
-    link: Markup,
+    link: Html,
 }
 
 /// Nothing if there are neither findings nor backlogs.
-pub fn list(request: &Request, findings: &[Finding], backlogs: &[Backlog]) -> Markup {
+pub fn list(request: &Request, findings: &[Finding], backlogs: &[Backlog]) -> Html {
     let mut items: Vec<Item> = findings.iter().map(Item::Finding).chain(backlogs.iter().map(Item::Backlog)).collect();
     items.sort_by_key(|item| item.kind().severity);
     let Some(gravest) = items.first() else { return html! {} };
@@ -50,7 +50,7 @@ pub fn list(request: &Request, findings: &[Finding], backlogs: &[Backlog]) -> Ma
     card(if gravest.kind().severity == Severity::Note { "Notes" } else { "Needs attention" }, body)
 }
 
-fn folded(request: &Request, alike: &[Item]) -> Markup {
+fn folded(request: &Request, alike: &[Item]) -> Html {
     let kind = alike[0].kind();
     let (tone, noun) = look(kind);
     let title = match (kind.name, kind.severity) {
@@ -120,7 +120,7 @@ impl Item<'_> {
         }
     }
 
-    fn row(self, request: &Request) -> Markup {
+    fn row(self, request: &Request) -> Html {
         let Words { what, advice, link } = match self {
             Self::Finding(one) => finding(one),
             Self::Backlog(one) => {

@@ -1,7 +1,7 @@
 //! A consumer group: offsets, the course of the lag, how partitions are shared, and who owns each. A share group has
 //! a cursor in each partition instead of an owner.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::PartitionIndex;
 use model::config::share::DEAD_LETTER_TOPIC;
 use node_delivery::NamedCursorReport;
@@ -53,7 +53,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     Ok(Page::live("groups", &group.group, controls, body))
 }
 
-fn members(request: &Request, group: &ConsumerGroup) -> Markup {
+fn members(request: &Request, group: &ConsumerGroup) -> Html {
     let lags = lags_by_member(group);
     let worst = lags.iter().map(|(_, lag)| *lag).max().filter(|lag| lag.is_slow());
     let mut listing = Listing::new(request, "members", ["Client", "#Lag", "#Behind", "Partitions", "Host"]);
@@ -81,7 +81,7 @@ fn members(request: &Request, group: &ConsumerGroup) -> Markup {
     card("Members", listing.table("The group has no members.", rows))
 }
 
-fn partitions(request: &Request, group: &ConsumerGroup) -> Markup {
+fn partitions(request: &Request, group: &ConsumerGroup) -> Html {
     let largest = group.partitions.iter().filter_map(|row| row.lag).max().unwrap_or(0).max(1);
     let member = |row: &PartitionLag| group.members.iter().position(|member| row.owner.as_ref() == Some(&member.id));
     let mut listing =
@@ -112,7 +112,7 @@ fn partitions(request: &Request, group: &ConsumerGroup) -> Markup {
     card("Partitions", listing.table("The group reads no partitions.", rows))
 }
 
-fn share_members(request: &Request, group: &ConsumerGroup) -> Markup {
+fn share_members(request: &Request, group: &ConsumerGroup) -> Html {
     let mut listing = Listing::new(request, "members", ["Client", "#Partitions", "Host"]);
     let members = listing.page(group.members.iter().enumerate(), |(_, member)| {
         [Key::text(&member.client_id), Key::number(member.partitions), Key::text(&member.host)]
@@ -130,7 +130,7 @@ fn share_members(request: &Request, group: &ConsumerGroup) -> Markup {
 }
 
 /// The page of each cursor shows its records, and redrives the dead ones.
-async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Markup {
+async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Html {
     let all = request.handles.queues.delivery().reports().gather_cursors(&request.caller, None).await;
     let counts = |cursor: &NamedCursorReport| {
         [cursor.figures.map(|it| it.pending), cursor.figures.map(|it| it.dead), cursor.figures.map(|it| it.lost)]
@@ -157,7 +157,7 @@ async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Markup {
     }
 }
 
-fn share_configs(request: &Request, group: &ConsumerGroup) -> Markup {
+fn share_configs(request: &Request, group: &ConsumerGroup) -> Html {
     let Some(configs) = request.handles.shares.group_configs(&request.caller, &group.group) else { return html! {} };
     let dead_letter_topic = configs.get(DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty());
     let mut rows = Vec::new();
@@ -174,7 +174,7 @@ fn share_configs(request: &Request, group: &ConsumerGroup) -> Markup {
     card("Configs", body)
 }
 
-fn owner(group: &ConsumerGroup, index: usize) -> Markup {
+fn owner(group: &ConsumerGroup, index: usize) -> Html {
     let member = &group.members[index];
     html! { span class={ "member colour" (index % COLOURS) } title=(member.id) { (spaced(&member.client_id)) } }
 }

@@ -1,6 +1,6 @@
 //! The table of the nodes, and the page of one node.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node_cluster::{ListenerKind, NodeReport};
 
 use super::findings;
@@ -11,7 +11,7 @@ use crate::request::Request;
 use crate::text::{bytes, count, duration, known, node_url, nodes, optional};
 use crate::widgets::{badge, button, card, fields, figures, numbers};
 
-pub fn table(request: &Request, nodes: &[NodeReport]) -> Markup {
+pub fn table(request: &Request, nodes: &[NodeReport]) -> Html {
     let heads =
         ["Node", "State", "=Kafka", "Version", "#Leaders", "#Disk used", "#Disk free", "#Memory", "#Uptime", ""];
     let mut listing = Listing::new(request, "nodes", heads);
@@ -89,7 +89,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     Ok(Page::live("", &format!("Node {}", node.id), controls, body))
 }
 
-fn machine(node: &NodeReport) -> Markup {
+fn machine(node: &NodeReport) -> Html {
     let Some(state) = &node.state else { return card("Machine", html! { p.empty { "The node is not responding." } }) };
     let rows = [
         ("ready", state.not_ready.as_ref().map_or("yes".to_owned(), |why| format!("no: {why}"))),
@@ -105,7 +105,7 @@ fn machine(node: &NodeReport) -> Markup {
     card("Machine", fields(&rows))
 }
 
-fn membership(request: &Request, node: &NodeReport) -> Markup {
+fn membership(request: &Request, node: &NodeReport) -> Html {
     let address = |kind| optional(request.address(node.id, kind));
     let formats = node.formats.map(|it| format!("peer {} to {}, storage up to {}", it.oldest, it.newest, it.storage));
     let mut rows = vec![
@@ -134,7 +134,7 @@ fn duty(node: &NodeReport) -> &str {
     if node.alive { &node.duty } else { "down" }
 }
 
-fn duty_badge(node: &NodeReport) -> Markup {
+fn duty_badge(node: &NodeReport) -> Html {
     match duty(node) {
         "serving" => badge("good", "serving"),
         "down" => badge("bad", "down"),

@@ -1,6 +1,6 @@
 //! The first page: what is wrong and what to do about it, rates, nodes, and the largest backlogs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use node_services::monitor::{Backlog, ChartTarget, ConsumerList, Finding, Severity, archive_lines};
 
 use super::{connect, consumers, findings, nodes};
@@ -36,7 +36,7 @@ pub async fn page(request: &Request) -> Result<Page> {
 }
 
 /// Empty until the first string is set.
-async fn strings(request: &Request) -> Markup {
+async fn strings(request: &Request) -> Html {
     let Some(state) = request.handles.queues.streams().strings_state().await.transpose() else { return html! {} };
     let state = state.ok();
     let body = html! {
@@ -54,7 +54,7 @@ async fn strings(request: &Request) -> Markup {
 
 /// Empty if there is a problem or a warning. A note can be about a drained node or an idle consumer, and a consumer
 /// whose lag is unknown may be behind.
-fn verdict(findings: &[Finding], backlogs: &[Backlog], all: &ConsumerList) -> Markup {
+fn verdict(findings: &[Finding], backlogs: &[Backlog], all: &ConsumerList) -> Html {
     let mut kinds = findings.iter().map(Finding::kind).chain(backlogs.iter().map(Backlog::kind));
     if kinds.any(|kind| kind.severity != Severity::Note) {
         return html! {};
@@ -74,7 +74,7 @@ fn verdict(findings: &[Finding], backlogs: &[Backlog], all: &ConsumerList) -> Ma
     }
 }
 
-fn backlogs(all: &ConsumerList) -> Markup {
+fn backlogs(all: &ConsumerList) -> Html {
     let lasting = || all.rows.iter().filter(|row| !row.ephemeral);
     let behind = lasting().filter(|row| row.lag().is_slow()).count();
     let rows = html! {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::topology::{LogKind, Queue};
 use model::exchange::Destination;
 use node_cluster::access::Read;
@@ -82,7 +82,7 @@ pub async fn list(request: &Request) -> Result<Page> {
 }
 
 /// Leads to the streams and buckets that the same filter finds, which AMQP's clients know as queues.
-fn elsewhere(request: &Request, others: &[&Arc<Queue>]) -> Markup {
+fn elsewhere(request: &Request, others: &[&Arc<Queue>]) -> Html {
     html! {
         @for (page, noun) in [("streams", "stream"), ("buckets", "bucket")] {
             @let number = others.iter().filter(|it| section_of(it.kind()) == page).count() as u64;
@@ -202,7 +202,7 @@ fn rates(stats: Option<&QueueStats>) -> [Option<f64>; 2] {
 }
 
 /// A notice for each of the dead-letter queues in which messages are ready.
-async fn dead_letters(request: &Request, targets: &[Arc<Queue>]) -> Markup {
+async fn dead_letters(request: &Request, targets: &[Arc<Queue>]) -> Html {
     let stats =
         join_all(targets.iter().map(|target| request.handles.queues.delivery().reports().queue_stats(target))).await;
     html! {
@@ -217,7 +217,7 @@ async fn dead_letters(request: &Request, targets: &[Arc<Queue>]) -> Markup {
     }
 }
 
-fn redrive(queue: &Queue) -> Markup {
+fn redrive(queue: &Queue) -> Html {
     html! { a.button.primary href={ (queue_url("redrive", queue)) "&step=plan" } { "Redrive" } }
 }
 
@@ -233,7 +233,7 @@ fn messages(
     cursor: &QueueCursorView,
     consumers: &[QueueConsumer],
     previews: &Previews,
-) -> Markup {
+) -> Html {
     let rows = html! {
         @for MessageView { peeked, holder, record } in cursor.messages.iter().take(MESSAGES) {
             @let state = STATES[peeked.state as usize];
@@ -268,7 +268,7 @@ fn messages(
     card("Messages", body)
 }
 
-fn consumer_table(request: &Request, cursor: Option<&QueueCursorView>, consumers: &[QueueConsumer]) -> Markup {
+fn consumer_table(request: &Request, cursor: Option<&QueueCursorView>, consumers: &[QueueConsumer]) -> Html {
     let held = |key| cursor?.held_by(key);
     let mut listing = Listing::new(request, "consumers", ["Tag", "Client", "#Unacknowledged"]);
     let consumers = listing.page(consumers, |it| [Key::text(&it.tag), Key::text(&it.client), Key::known(held(it.key))]);
@@ -284,7 +284,7 @@ fn consumer_table(request: &Request, cursor: Option<&QueueCursorView>, consumers
     card("Consumers", listing.table("No consumers found.", rows))
 }
 
-fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc<Queue>]) -> Markup {
+fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc<Queue>]) -> Html {
     let dead = report.stats.unwrap_or_default().dead;
     let rows = html! {
         @for (word, number) in dead.by_reason() {
@@ -301,7 +301,7 @@ fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc
     card("Dead messages", body)
 }
 
-pub fn sources(request: &Request, queue: &Queue) -> Markup {
+pub fn sources(request: &Request, queue: &Queue) -> Html {
     let image = request.handles.image();
     let destination = Destination::Queue(queue.name.clone());
     let vhost = image.topology.vhost(&queue.vhost).into_iter();
@@ -315,7 +315,7 @@ pub fn sources(request: &Request, queue: &Queue) -> Markup {
     card("Bindings", body)
 }
 
-pub fn settings(report: &QueueReport) -> Markup {
+pub fn settings(report: &QueueReport) -> Html {
     let mut all = vec![
         ("virtual host".to_owned(), report.vhost.clone()),
         ("topic".to_owned(), report.topic.clone()),

@@ -6,7 +6,7 @@ use axum::BoxError;
 use axum::body::Body;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::IntoResponse;
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::Topic;
 use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::access::{Permit, Read};
@@ -138,7 +138,7 @@ async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(us
     Ok((partition, record))
 }
 
-fn uncommitted(transaction: Option<Uncommitted>) -> Markup {
+fn uncommitted(transaction: Option<Uncommitted>) -> Html {
     let (state, effect) = match transaction {
         Some(Uncommitted::Open) => {
             ("open", "Consumers that read only committed records wait until the transaction ends.")
@@ -149,7 +149,7 @@ fn uncommitted(transaction: Option<Uncommitted>) -> Markup {
     html! { p.notice.warn { b { "This record's transaction is " (state) "." } " " (effect) } }
 }
 
-fn entry_card(form: EntryForm, entry: Option<&EntryReport>) -> Markup {
+fn entry_card(form: EntryForm, entry: Option<&EntryReport>) -> Html {
     let Some(entry) = entry else {
         return html! {
             p.notice.warn { b { "This entry is deleted." } " Only Kafka clients can still read its record." }
@@ -171,7 +171,7 @@ fn entry_card(form: EntryForm, entry: Option<&EntryReport>) -> Markup {
 }
 
 /// `value` is the start of the body, or `None` if the leader did not return it.
-fn body_card(topic: &Topic, record: &RecordView, value: Option<&[u8]>, decoded: &Outcome, wanted: &str) -> Markup {
+fn body_card(topic: &Topic, record: &RecordView, value: Option<&[u8]>, decoded: &Outcome, wanted: &str) -> Html {
     let title = format!("Body, {}", bytes(record.value_bytes));
     let (Some(text), Some(value)) = (&record.value, value) else {
         return card(&title, html! { pre { (nullable(record.value.as_deref())) } });
@@ -234,7 +234,7 @@ fn take_deaths(record: &mut RecordView) -> Option<Vec<Value>> {
 }
 
 /// An entry of `x-death` counts the deaths of one queue and reason, and describes the first of them.
-fn death_table(request: &Request, vhost: Option<&str>, deaths: &[Value]) -> Markup {
+fn death_table(request: &Request, vhost: Option<&str>, deaths: &[Value]) -> Html {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let rows = html! {
         @for death in deaths {

@@ -1,6 +1,6 @@
 //! Streams and buckets: their lists, and the page of each in the words of its own clients.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::Topic;
 use model::controller::topology::Queue;
 use node_base::Gathered;
@@ -114,7 +114,7 @@ async fn in_own_words(request: &Request, queue: &Queue, form: EntryForm) -> Resu
     Ok(Page::live(section_of(queue.kind()), &in_vhost(&queue.name, &queue.vhost), controls, body))
 }
 
-async fn entries(request: &Request, topic: &Topic, form: EntryForm) -> Markup {
+async fn entries(request: &Request, topic: &Topic, form: EntryForm) -> Html {
     let Some(entries) = Entries::of(request, topic) else {
         return html! { p.notice.plain { "You do not have permission to read this data." } };
     };
@@ -143,7 +143,7 @@ async fn entries(request: &Request, topic: &Topic, form: EntryForm) -> Markup {
 }
 
 /// Redis' groups, or JetStream's consumers. The page of each has its pending entries.
-fn cursor_table(request: &Request, form: EntryForm, cursors: &Gathered<NamedCursorReport>) -> Markup {
+fn cursor_table(request: &Request, form: EntryForm, cursors: &Gathered<NamedCursorReport>) -> Html {
     let (title, head) = if form == EntryForm::Redis { ("Groups", "Group") } else { ("Consumers", "Consumer") };
     let counts = |cursor: &NamedCursorReport| [cursor.figures.map(|it| it.unread), cursor.figures.map(|it| it.pending)];
     let mut listing = Listing::new(request, "cursors", [head, "#Lag", "#Behind", "#Unread", "#Pending"]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::GroupId;
 use model::controller::{Image, Partition, Source, Topic};
 use node_base::config::units::{SeekTo, StartPosition};
@@ -179,7 +179,7 @@ fn readers<'a>(groups: &'a [ConsumerGroup], topic: &Topic) -> Vec<(&'a str, Lag)
     groups.iter().filter_map(reader).collect()
 }
 
-async fn partitions(request: &Request, topic: &Topic) -> Markup {
+async fn partitions(request: &Request, topic: &Topic) -> Html {
     let logs = topic.partitions.iter().map(|placed| placed.group).collect();
     let states = request.handles.log.states(logs, StartPosition::At(SeekTo::End)).await;
     let mut listing = Listing::new(request, "page", ["Partition", "Leader", "=Replicas", "#Start", "#End", "#Size"]);
@@ -213,7 +213,7 @@ async fn partitions(request: &Request, topic: &Topic) -> Markup {
     card("Partitions", listing.table("", rows))
 }
 
-fn replicas(request: &Request, placed: &Partition) -> Markup {
+fn replicas(request: &Request, placed: &Partition) -> Html {
     let behind = request.handles.cluster.replicas().behind(placed.group);
     html! {
         span.badges { @for node in placed.nodes() {
@@ -224,7 +224,7 @@ fn replicas(request: &Request, placed: &Partition) -> Markup {
     }
 }
 
-fn configs(request: &Request, topic: &Topic) -> Markup {
+fn configs(request: &Request, topic: &Topic) -> Html {
     let mut main = Vec::new();
     let mut others = Vec::new();
     for config in

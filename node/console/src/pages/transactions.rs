@@ -1,6 +1,6 @@
 //! Kafka's transactions, and the partitions in which they hold readers up.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::PartitionIndex;
 use model::controller::Topic;
 use node_groups::{TransactionFilter, TransactionReport};
@@ -35,7 +35,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     Ok(Page::live("transactions", "Transactions", html! { (filter(request)) (switch) }, body))
 }
 
-fn transaction_table(request: &Request, transactions: &[TransactionReport]) -> Markup {
+fn transaction_table(request: &Request, transactions: &[TransactionReport]) -> Html {
     const PARTITION_LINKS_MAX: usize = 10;
     let heads = ["Transactional id", "State", "#Age", "#Timeout", "#Partitions", "#Groups", ""];
     let mut listing = Listing::new(request, "page", heads);
@@ -71,7 +71,7 @@ fn transaction_table(request: &Request, transactions: &[TransactionReport]) -> M
     listing.table("No transactions found.", rows)
 }
 
-fn held_table(request: &Request, held: &[HeldPartition]) -> Markup {
+fn held_table(request: &Request, held: &[HeldPartition]) -> Html {
     let heads = ["Partition", "Oldest transaction", "#Age", "#Last stable offset", "#Records", "#Open"];
     let mut listing = Listing::new(request, "held", heads);
     let held = listing.page(held, |it| {
@@ -99,7 +99,7 @@ fn held_table(request: &Request, held: &[HeldPartition]) -> Markup {
 
 /// Names the oldest transaction that holds up the readers of a topic. Most end within moments, and would only make the
 /// page jump.
-pub async fn notice(request: &Request, topic: &Topic) -> Markup {
+pub async fn notice(request: &Request, topic: &Topic) -> Html {
     const AGE_MS_MIN: u64 = 5_000;
     let held = request.handles.monitor.held_partitions(Some(topic)).await.rows;
     html! {

@@ -1,6 +1,6 @@
 //! Virtual hosts, their policies, and disk quotas.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::topology::DEFAULT_VHOST;
 use node_queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
 
@@ -52,7 +52,7 @@ pub fn list(request: &Request) -> Page {
 }
 
 /// The disk quotas of virtual hosts and topic prefixes, if there are any and the caller may list them.
-fn disk_quotas(request: &Request) -> Markup {
+fn disk_quotas(request: &Request) -> Html {
     if request.handles.image().quotas().disk_limits().next().is_none() {
         return html! {};
     }
@@ -114,7 +114,7 @@ pub fn policies(request: &Request) -> Page {
 }
 
 /// The link to the form carries the policy as that form's inputs.
-fn links(policy: &PolicyDeclaration) -> Markup {
+fn links(policy: &PolicyDeclaration) -> Html {
     let priority = policy.priority.to_string();
     let inputs = settings::policy_inputs(&policy.definition);
     let mut query = vec![("vhost", &*policy.vhost), ("name", &policy.name), ("pattern", &policy.pattern)];

@@ -25,7 +25,7 @@ async fn work_until_killed() {
         let jobs = jobs.clone();
         let life = life.clone();
         tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..=u64::MAX {
                 let job = format!("{life}-{publisher}-{number}");
                 jobs.publish(job.clone()).await.unwrap();
                 println!("\nconfirmed {job} .");

@@ -65,7 +65,7 @@ pub(super) async fn run(
     tokio::select! {
         biased;
         result = deciding => result.map_err(|error| failed(&error))?,
-        never = answer_inquiries(connector.directory(), listener) => match never {},
+        never = answer_inquiries(connector.directory(), listener) => never,
     }
 
     tracing::info!("the recheck has succeeded: all other nodes confirm that the data directory is current");
@@ -100,7 +100,7 @@ async fn call_all(connector: &Connector, seeds: &[String], mut recheck: Recheck)
     }
 }
 
-async fn answer_inquiries(directory: &Directory, listener: &mut dyn Listener) -> std::convert::Infallible {
+async fn answer_inquiries(directory: &Directory, listener: &mut dyn Listener) -> ! {
     let mut handshakes = FuturesUnordered::new();
     loop {
         tokio::select! {

@@ -81,7 +81,7 @@ pub(super) fn show_migrations(base: &Base) -> Vec<Finding> {
     }
 
     for (name, migration) in &base.image().settings.sections.migrations {
-        let report = Some(&migration.report).filter(|_| silence(base, migration) < REPORT_TIMEOUT);
+        let report = (silence(base, migration) < REPORT_TIMEOUT).then_some(&migration.report);
         let values = [
             report.and_then(|report| report.lag),
             report.and_then(|report| report.lag_back),

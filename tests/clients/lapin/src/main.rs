@@ -16,7 +16,7 @@ use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProperties, Consumer, ExchangeKind};
 use tokio::time::{sleep, timeout};
 
-const NAME: &str = "lapin 4.12.3";
+const NAME: &str = "lapin 4.13.1";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a check waits to be sure that nothing arrives.
 const SILENCE: Duration = Duration::from_millis(700);

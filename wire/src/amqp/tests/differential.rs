@@ -53,12 +53,15 @@ fn every_method_says_the_same_to_both() {
     let mut random = Random(1);
     for _ in 0..300 {
         for method in samples(&mut random) {
-            let ours = written(&method);
+            // `amq-protocol` writes the methods of a connection only on channel 0.
+            let number = if matches!(method, Method::Connection(_)) { 0 } else { 7 };
+            let mut ours = BytesMut::new();
+            frame::put_method(&mut ours, number, &method, FRAME_BYTES).unwrap();
             let read = they_read(&ours);
             let theirs = they_write(&read);
             assert_eq!(ours, theirs, "{method:?} {read:?}");
             let (kind, channel, payload) = we_read(theirs);
-            assert_eq!((kind, channel, Method::decode(payload)), (Kind::Method, 7, Ok(method.clone())));
+            assert_eq!((kind, channel, Method::decode(payload)), (Kind::Method, number, Ok(method.clone())));
         }
     }
 }

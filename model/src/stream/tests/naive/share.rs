@@ -204,7 +204,7 @@ impl Naive {
             let found =
                 found.map(|((id, owner), lease)| (cursor.pending(id, owner).consumer, owner.deliveries, lease.due_ms));
             let expected = (record.name.to_owned(), record.deliveries, record.due_ms);
-            assert_eq!(found, Some(expected).filter(|_| record.state == State::Pending), "{offset}");
+            assert_eq!(found, (record.state == State::Pending).then_some(expected), "{offset}");
 
             if offset >= self.start as i64 {
                 assert_eq!(cursor.is_unread(offset, log.machine.extent()), record.state == State::Unread, "{offset}");

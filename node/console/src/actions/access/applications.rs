@@ -1,6 +1,6 @@
 //! Adds an application, as `flotilla user add --app` does, and shows its client configurations once.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::NodeId;
 use node_cluster::ListenerKind;
 use node_services::applications::{self, Application, ApplicationError, CA_FILE, Endpoints, Existing, client_files};
@@ -85,7 +85,7 @@ fn endpoints(request: &Request) -> Endpoints {
 }
 
 /// A node does not know the CA of a certificate that the operator has provided.
-fn ca_instructions(request: &Request, endpoints: &Endpoints) -> Markup {
+fn ca_instructions(request: &Request, endpoints: &Endpoints) -> Html {
     if endpoints.ca.is_none() {
         return warning("the cluster has no CA, so the client configurations do not use TLS");
     }

@@ -1,6 +1,6 @@
 //! Adds and removes users, and changes their passwords and roles.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::Image;
 use model::controller::security::{Presence, Role, SecurityChange, User, UserChange};
 use model::level::Level;
@@ -54,7 +54,7 @@ struct NewPassword {
 }
 
 impl NewPassword {
-    fn inputs(hint: &str) -> Markup {
+    fn inputs(hint: &str) -> Html {
         html! {
             label { "Password" input type="password" name="password" autocomplete="new-password"; small { (hint) } }
             label { "Repeat the password" input type="password" name="repeated" autocomplete="new-password"; }
@@ -71,7 +71,7 @@ impl NewPassword {
         Ok(Self { text, is_generated: typed.is_empty() })
     }
 
-    fn show_if_generated(&self) -> Markup {
+    fn show_if_generated(&self) -> Html {
         html! {
             @if self.is_generated {
                 p { b { "Save the password now." } " It cannot be shown again." }
@@ -197,7 +197,7 @@ fn abilities(role: &str) -> &'static str {
     }
 }
 
-fn warning_if_configured(request: &Request, name: &str, consequence: &str) -> Markup {
+fn warning_if_configured(request: &Request, name: &str, consequence: &str) -> Html {
     let is_configured = request.handles.config().listeners.amqp.users.named().any(|(other, _)| other == name);
     let message = format!("this node's setting amqp.users has the same user. {consequence}");
     html! { @if is_configured { (warning(&message)) } }

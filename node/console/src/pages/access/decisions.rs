@@ -1,7 +1,7 @@
 //! What the rules decide: the requests that they deny, and whether a user may perform an operation. These pages show
 //! the same answers as `flotilla acl missing` and `flotilla acl check`.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::Image;
 use model::controller::security::{Asker, Authorization, Kind, Operation, Resource};
 use node_cluster::Decision;
@@ -65,7 +65,7 @@ pub async fn denied(request: &Request) -> Result<Page> {
 }
 
 /// The command keeps the generated name of a queue's topic, because the command line needs that name.
-fn reason(image: &Image, why: &str, caution: Option<&str>, command: Option<&str>) -> Markup {
+fn reason(image: &Image, why: &str, caution: Option<&str>, command: Option<&str>) -> Html {
     html! {
         p { (with_all_links(image, &sentence(why))) }
         @if let Some(caution) = caution { (warning(caution)) }
@@ -99,7 +99,7 @@ pub fn check(request: &Request) -> Page {
     tabbed(request, "Check a permission", html! {}, body)
 }
 
-fn answer(request: &Request, decision: &Decision) -> Markup {
+fn answer(request: &Request, decision: &Decision) -> Html {
     let Decision { allowed, why, command, warning: caution } = decision;
     html! {
         div.notice.good[*allowed].bad[!*allowed] role="status" {

@@ -3,7 +3,7 @@
 
 use std::slice;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use model::controller::Image;
 use model::controller::quotas::{QuotaEntity, QuotaKey, QuotaName, quota_value};
 use model::controller::security::{ANY, Acl, Grant, Kind, USER_TYPE};
@@ -39,7 +39,7 @@ fn rule_check<'a>(request: &'a Request, image: &'a Image) -> RuleCheck<'a> {
 }
 
 /// An administrator may see the warnings for every audience.
-fn warning_row(check: &mut RuleCheck<'_>, rule: Rule<'_>, columns: usize) -> Markup {
+fn warning_row(check: &mut RuleCheck<'_>, rule: Rule<'_>, columns: usize) -> Html {
     let warnings = check.warnings(rule);
     html! {
         @if !warnings.is_empty() {
@@ -48,7 +48,7 @@ fn warning_row(check: &mut RuleCheck<'_>, rule: Rule<'_>, columns: usize) -> Mar
     }
 }
 
-pub(super) fn acl_table(request: &Request, user: Option<&str>) -> Markup {
+pub(super) fn acl_table(request: &Request, user: Option<&str>) -> Html {
     let image = request.handles.image();
     let matches = request.filter();
     let mut acls: Vec<&Acl> = image.security().rules.acls().iter().map(|acl| &**acl).collect();
@@ -107,7 +107,7 @@ fn delete_acl_url(acl: &Acl) -> String {
     url("delete-acl", &query)
 }
 
-pub(super) fn grant_table(request: &Request, user: Option<&str>) -> Markup {
+pub(super) fn grant_table(request: &Request, user: Option<&str>) -> Html {
     let image = request.handles.image();
     let matches = request.filter();
     let mut grants: Vec<&Grant> = image.security().rules.grants().iter().map(|grant| &**grant).collect();
@@ -151,7 +151,7 @@ struct QuotaRow<'a> {
     thousandths: u64,
 }
 
-pub(super) fn quota_table(request: &Request, user: Option<&str>) -> Markup {
+pub(super) fn quota_table(request: &Request, user: Option<&str>) -> Html {
     let image = request.handles.image();
     let matches = request.filter();
     let mut quotas = Vec::new();

@@ -43,7 +43,7 @@ impl ReaderLeader {
             let rest = self.index.count_matching(&unread.selection.patterns, unread.rest()..i64::MAX).await?;
             view.unread = view.unread.min(unread.lasts().len() as u64 + rest).max(1);
         }
-        view.oldest = Some(from).filter(|_| view.unread > 0);
+        view.oldest = (view.unread > 0).then_some(from);
         Ok(view)
     }
 

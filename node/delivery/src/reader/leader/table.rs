@@ -161,7 +161,7 @@ impl LiveReader {
     /// Returns since when a push reader has had no subscriber; a listing of keys leaves such readers behind. Returns
     /// `None` for a pull reader, or while a client is waiting.
     pub(super) fn abandoned_since(&self) -> Option<Instant> {
-        Some(self.used).filter(|_| self.offer.is_some() && !self.is_waiting)
+        (self.offer.is_some() && !self.is_waiting).then_some(self.used)
     }
 }
 

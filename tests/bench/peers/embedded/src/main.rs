@@ -8,9 +8,8 @@ mod load;
 use std::path::Path;
 use std::sync::Arc;
 
-use apalis::prelude::{Storage, WorkerBuilder, WorkerBuilderExt, WorkerFactoryFn};
-use apalis_sql::Config;
-use apalis_sql::sqlite::SqliteStorage;
+use apalis::prelude::{TaskSink, WorkerBuilder, WorkerBuilderExt};
+use apalis_sqlite::{Config, SqliteStorage};
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 use tokio::sync::Semaphore;
 
@@ -26,17 +25,17 @@ async fn main() -> load::Result<()> {
         let backend = storage.clone();
         let publish = move |payload| {
             let mut storage = storage.clone();
-            async move { Ok(storage.push(payload).await.map(drop)?) }
+            async move { Ok(storage.push(payload).await?) }
         };
         let work = async |done: Arc<Semaphore>| {
             let handler = move |_: String| {
                 done.add_permits(1);
                 async {}
             };
-            WorkerBuilder::new("workers").concurrency(in_flight).backend(backend).build_fn(handler).run().await;
+            WorkerBuilder::new("workers").backend(backend).concurrency(in_flight).build(handler).run().await?;
             Ok(())
         };
-        load::measure("apalis 0.7.4 on SQLite", in_flight, publish, work).await?;
+        load::measure("apalis 1.0.0 on SQLite", in_flight, publish, work).await?;
     }
     Ok(())
 }
@@ -47,7 +46,7 @@ async fn open(file: &Path) -> load::Result<SqliteStorage<String>> {
     let pool = SqlitePoolOptions::new().max_connections(1).connect_with(options).await?;
     SqliteStorage::setup(&pool).await?;
 
-    // `setup` chooses the write-ahead log and NORMAL, with which a commit is not synced.
+    // `setup` chooses the write-ahead log and OFF, with which a commit is not synced.
     sqlx::query("PRAGMA synchronous = FULL").execute(&pool).await?;
-    Ok(SqliteStorage::new_with_config(pool, Config::new("jobs").set_buffer_size(POLL_JOBS)))
+    Ok(SqliteStorage::new(&pool).with_config(Config::default().queue("jobs").batch_size(POLL_JOBS)))
 }
