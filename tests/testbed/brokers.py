@@ -36,7 +36,7 @@ def certificates() -> Certificates:
     files = Certificates(*map(new_path, ["ca.pem", "certificate.pem", "key.pem", "both.pem"]))
     ca_key = new_path("ca-key.pem")
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2".split()
-    output(*request, "-subj", "/CN=source CA", "-keyout", ca_key, "-out", files.ca)
+    output(*request, "-subj", "/CN=source CA", "-keyout", ca_key, "-out", files.ca, "-addext", "keyUsage=keyCertSign")
     output(*request, "-subj", "/CN=localhost", "-keyout", files.key, "-out", files.certificate, "-CA", files.ca,
            "-CAkey", ca_key, "-addext", "basicConstraints=CA:FALSE",
            "-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost")

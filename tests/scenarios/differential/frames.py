@@ -11,7 +11,7 @@ from typing import Any
 
 from pika import data, spec
 
-pika_encode_value, pika_decode_value = data.encode_value, data.decode_value
+pika_encode_value, pika_decode_value = data._encode_value, data._decode_value
 
 
 @dataclass(frozen=True)
@@ -22,21 +22,21 @@ class Field:
     value: Any
 
 
-def encode_value(pieces: list[bytes], value: Any) -> int:
+def encode_value(pieces: list[bytes], value: Any, depth: int) -> int:
     if not isinstance(value, Field):
-        return pika_encode_value(pieces, value)
+        return pika_encode_value(pieces, value, depth)
     pieces.append(value.kind.encode() + value.value)
     return len(pieces[-1])
 
 
-def decode_value(encoded: bytes, offset: int) -> tuple[Field, int]:
+def decode_value(encoded: bytes, offset: int, depth: int) -> tuple[Field, int]:
     kind = chr(encoded[offset])
-    value, end = pika_decode_value(encoded, offset)
+    value, end = pika_decode_value(encoded, offset, depth)
     # pika rounds floats to integers, and converts decimals and timestamps.
     return Field(kind, encoded[offset + 1:end].hex() if kind in "fdDT" else value), end
 
 
-data.encode_value, data.decode_value = encode_value, decode_value
+data._encode_value, data._decode_value = encode_value, decode_value
 
 
 def raw_frame(kind: int, channel: int, payload: bytes) -> bytes:
