@@ -96,6 +96,8 @@ def produce(producer: Any, topic: str, records: list[tuple[bytes, Any]]) -> None
     results = []
     for key, value in records:
         producer.produce(topic, value, key, on_delivery=lambda error, _: results.append(error))
-    producer.flush()
+    # A fatal error, as after a recovery, is raised only when `flush` returns.
+    while producer.flush(1):
+        pass
     if any(results) or len(results) < len(records):
         raise confluent_kafka.KafkaException(next(filter(None, results), "a delivery report is missing"))
