@@ -214,7 +214,9 @@ def clients_work_through_expiry_a_new_key_and_a_restart_without_the_issuer() -> 
 def idle_kafka(site: Site, token: str) -> None:
     connection = Connection(site.flotilla, "kafka")
     assert kafka_oauthbearer(connection, "", token) == ACCEPTED
-    assert connection.input.read() == b""
+    # The node resets a connection that has only logged in, so that no client takes its end for a rejection.
+    with suppress(ConnectionResetError):
+        raise AssertionError(connection.input.read())
 
 
 def idle_amqp(site: Site, token: str) -> None:
