@@ -46,7 +46,7 @@ async fn open(file: &Path) -> load::Result<SqliteStorage<String>> {
     let pool = SqlitePoolOptions::new().max_connections(1).connect_with(options).await?;
     SqliteStorage::setup(&pool).await?;
 
-    // `setup` chooses the write-ahead log and OFF, with which a commit is not synced.
+    // `setup` enables the write-ahead log, and disables the sync after each commit.
     sqlx::query("PRAGMA synchronous = FULL").execute(&pool).await?;
     Ok(SqliteStorage::new(&pool).with_config(Config::default().queue("jobs").batch_size(POLL_JOBS)))
 }
