@@ -106,7 +106,20 @@ pub struct Survey<'a, S> {
 }
 
 impl<'a, S: Source> Survey<'a, S> {
+    /// Another command can move or abort a log after the ledger was last refreshed. What clients then do with the log
+    /// would look like a fault, so the logs are listed again until the migration's topics are unchanged.
     pub async fn take(source: &'a S, ledger: &'a Ledger) -> Result<Self> {
+        loop {
+            let before = ledger.record();
+            let survey = Self::list(source, ledger).await?;
+            ledger.refresh().await?;
+            if ledger.record().topics == before.topics {
+                return Ok(survey);
+            }
+        }
+    }
+
+    async fn list(source: &'a S, ledger: &'a Ledger) -> Result<Self> {
         let record = ledger.record();
         let identity = source.identity().await?;
         let expected = &record.source.identity;

@@ -2,11 +2,11 @@
 
 import socket
 import socketserver
-import struct
 import threading
 import time
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
 from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
@@ -32,10 +32,14 @@ class Change(NamedTuple):
     detail: Any = None
 
 
+def api_of(request: bytes) -> str:
+    return ApiKey(int.from_bytes(request[:2])).name
+
+
 def changes_in(request: bytes) -> list[Change]:
     """What a request can change. An API that is not known to be a read counts as a change."""
-    key, version = struct.unpack_from(">hh", request)
-    api = ApiKey(key).name
+    api = api_of(request)
+    version = int.from_bytes(request[2:4])
 
     def decode(kind: Any) -> Any:
         return kind.decode(request, version, header=True)
@@ -77,6 +81,8 @@ class Relay(socketserver.StreamRequestHandler):
             while len(size := self.rfile.read(4)) == 4:
                 request = self.rfile.read(int.from_bytes(size))
                 self.server.requests.append(request)
+                if release := self.server.holds.pop(api_of(request), None):
+                    release.wait()
                 broker.sendall(size + request)
             broker.shutdown(socket.SHUT_RDWR)
 
@@ -92,6 +98,7 @@ class RecordedKafka(Kafka):
 
     def __init__(self) -> None:
         self.requests: list[bytes] = []
+        self.holds: dict[str, threading.Event] = {}
         self.proxy_port = free_ports()
         super().__init__(secure=True)
         self.address = self.bootstrap
@@ -102,6 +109,7 @@ class RecordedKafka(Kafka):
         proxy.daemon_threads = True
         proxy.broker_port = self.port + 2
         proxy.requests = self.requests
+        proxy.holds = self.holds
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
 
     def secure_settings(self) -> list[str]:
@@ -116,7 +124,16 @@ class RecordedKafka(Kafka):
         return {change for request in self.requests[:] for change in changes_in(request)}
 
     def apis(self) -> Counter[str]:
-        return Counter(ApiKey(int.from_bytes(request[:2])).name for request in self.requests[:])
+        return Counter(map(api_of, self.requests[:]))
+
+    @contextmanager
+    def holding(self, api: str) -> Iterator[None]:
+        """Delays the next request of an API until the block ends. The request removes the API from `holds`."""
+        release = self.holds[api] = threading.Event()
+        try:
+            yield
+        finally:
+            release.set()
 
 
 def named(prefix: str, names: str) -> list[str]:
@@ -270,6 +287,23 @@ def append_only_can_be_turned_on_and_off(kafka: RecordedKafka) -> None:
     until("status lists nothing", lambda: not move.status()["left_out"])
     until("the source has deleted the records", lambda: move.old.bounds("choice")[0] == 4)
     assert_changes(kafka, {Change("DeleteRecords", "choice", (0, 4))})
+
+
+@scenario
+def a_topic_that_moves_and_grows_during_a_listing_is_no_mismatch(kafka: RecordedKafka) -> None:
+    """Only a mirror with more partitions than its source must be aborted. A topic that has moved may grow."""
+    move = Migration(kafka, "growing")
+    move.mirror("growing")
+    move.run.kill()
+    until("the cutover need not wait for `run`", lambda: not move.status()["running"])
+
+    with kafka.holding("DescribeConfigs"):
+        verify = move.flotilla.spawn("migrate", "verify", may_exit=True)
+        until("verify has listed the topics of the source", lambda: not kafka.holds)
+        move.do("cutover --topic growing")
+        move.new.grow("growing", 3)
+    verify.wait()
+    assert verify.find("adds the missing partitions") and not verify.find("abort"), verify.output()
 
 
 def requests_per_second(kafka: RecordedKafka) -> float:
