@@ -1,6 +1,6 @@
 //! Damaged files: a node is killed, one of its files gets a flipped byte or loses its second half, and the node
-//! restarts. It must report the damage, and either refuse to start or quarantine the damaged replicas and rebuild them
-//! from their peers. The other two nodes keep serving everything. Then the test undoes the damage.
+//! restarts. It must report the damage, and either exit or quarantine the damaged replicas and rebuild them from
+//! their peers. The other two nodes keep serving everything. Then the test undoes the damage.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -20,6 +20,8 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(60);
 const SETTLED: Duration = Duration::from_secs(5);
 /// What a node logs when it finds damage.
 const DAMAGE_SAID: &str = "corrupt store";
+/// What a node prints when its storage fails after the start.
+const FAILURE_SAID: &str = "node stopped because its storage failed";
 /// Inside the first record of a write-ahead log.
 const FIRST_RECORD: u64 = 40;
 
@@ -52,7 +54,10 @@ const ALL: [Damage; 8] = [
 /// How the node reacted to the damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
+    /// The node did not start.
     Refused,
+    /// The node started, and exited when a compaction or a write failed. Its peers may already know the new process.
+    Stopped,
     Quarantined,
     /// The damaged replicas were quarantined and have been rebuilt.
     Rebuilt,
@@ -230,7 +235,7 @@ fn noticed(world: &mut World, id: u32, from: u64) -> Outcome {
         let node = world.servers.node(id);
         if let Some(status) = node.ended() {
             assert!(!status.success(), "node {id} ended as if all were well");
-            return Outcome::Refused;
+            return if node.said(from).contains(FAILURE_SAID) { Outcome::Stopped } else { Outcome::Refused };
         }
         if matches!(http::get(node.admin(), "/readyz"), Some((200, _))) {
             return if node.said(from).contains(DAMAGE_SAID) { Outcome::Rebuilt } else { Outcome::NotMet };
