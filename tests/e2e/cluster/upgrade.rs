@@ -14,7 +14,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::program::Program;
-use harness::{Server, Servers, binary, http, redis, repository};
+use harness::{Server, Servers, binary, http, is_long, redis, repository};
 use serde_json::Value;
 
 use crate::{alone, within};
@@ -341,9 +341,11 @@ fn run(command: &mut Command) -> Result<String, String> {
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stdout) + &text(&output.stderr)) }
 }
 
-/// Built once per machine from its commit; FLOTILLA_OLD names another build of that release.
+/// Built once per machine from its commit; FLOTILLA_OLD names another build of that release. It has the profile of the
+/// binary under test, because an unoptimized node beside optimized ones gives up its leaderships.
 fn previous_release() -> PathBuf {
-    PathBuf::from(std::env::var("FLOTILLA_OLD").unwrap_or_else(|_| old_binary(&[])))
+    let profile: &[&str] = if is_long() { &["--release"] } else { &[] };
+    PathBuf::from(std::env::var("FLOTILLA_OLD").unwrap_or_else(|_| old_binary(profile)))
 }
 
 fn old_binary(arguments: &[&str]) -> String {

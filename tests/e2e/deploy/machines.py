@@ -137,7 +137,7 @@ def upgrade() -> None:
     deb, _ = pack()
     old = WORK / "old"
     run("dpkg-deb", "--raw-extract", deb, old)
-    shutil.copy(run(DEPLOY / "old-binary"), old / "usr/bin/flotilla")
+    shutil.copy(run(DEPLOY / "old-binary", "--release"), old / "usr/bin/flotilla")
     run("sed", "-i", "s/^Version: .*/Version: 0.0.1/", old / "DEBIAN/control")
     run("dpkg-deb", "-Znone", "--build", old, deb.parent / "old.deb")
     machines = cluster("dpkg --install old.deb")
