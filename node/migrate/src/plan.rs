@@ -106,8 +106,9 @@ pub struct Survey<'a, S> {
 }
 
 impl<'a, S: Source> Survey<'a, S> {
-    /// Another command can move or abort a log after the ledger was last refreshed. What clients then do with the log
-    /// would look like a fault, so the logs are listed again until the migration's topics are unchanged.
+    /// Lists the logs of both sides, and repeats that if a topic of the migration has changed meanwhile. The ledger's
+    /// cached record can predate a cutover. A topic that has moved and gained partitions would then look like a mirror
+    /// with too many partitions.
     pub async fn take(source: &'a S, ledger: &'a Ledger) -> Result<Self> {
         loop {
             let before = ledger.record();
