@@ -99,7 +99,9 @@ async fn finish_maintenance(world: &SharedWorld, health: &Health, operations: &[
             paths.push(format!("/v1/operations/{}/cancel", operation.id));
         }
     }
-    for finding in health.findings.iter().filter(|_| operations.is_empty()) {
+    // An automatic rebalance waits until the maintenance is over, so the operator must not wait for it in turn.
+    let awaits_operator = |operation: &OperationView| operation.note.ends_with("is drained or decommissioned");
+    for finding in health.findings.iter().filter(|_| operations.iter().all(awaits_operator)) {
         match (finding.kind.as_str(), finding.node) {
             ("drained", Some(node)) => paths.push(format!("/v1/nodes/{node}/undrain")),
             ("leaving", Some(node)) => paths.push(format!("/v1/nodes/{node}/recommission")),
