@@ -117,7 +117,7 @@ impl Observer {
             Some(silence) if asked_ago.is_none_or(|ago| ago >= JOIN_REQUEST_TIME) => {
                 Presence::Silent(asked_ago.map_or(silence, |ago| ago.min(silence)))
             }
-            // The request delays this node's own repair. For all other decisions, the node is still down.
+            // A request to join delays the repair of the silent node, but does not make that node count as working.
             Some(_) => Presence::Heard { working_for: None, healthy_for: None },
             None => Presence::Heard {
                 working_for: streak.working_since.map(|since| since.elapsed()),
