@@ -184,6 +184,7 @@ bugs! {
     AutomationDuringUpgrade = "an automatic operation starts while the nodes run different releases",
     RepairOutlivesOutage = "a repair starts further moves after its node has returned",
     RepairIgnoresReplacement = "a repair starts further moves while the node's replacement asks to join",
+    SilentReplacementWorks = "a replacement that has joined and died counts as a working node, so a repair starts while two nodes are down",
     RepairDropsRack = "a repair moves a replica into a rack that the partition already uses",
     RepairNeverStarts = "the replicas of a lost node are never rebuilt",
     RebalanceWithoutDelay = "a new node receives replicas as soon as it has joined",

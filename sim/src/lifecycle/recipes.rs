@@ -79,7 +79,10 @@ fn automated(seed: u64, nodes: u32) -> Generator {
 }
 
 fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
-    let needs_five = matches!(bug, Bug::RepairIgnoresWitnesses | Bug::RepairInMassFailure | Bug::RepairDropsRack);
+    let needs_five = matches!(
+        bug,
+        Bug::RepairIgnoresWitnesses | Bug::RepairInMassFailure | Bug::SilentReplacementWorks | Bug::RepairDropsRack
+    );
     let mut generator = automated(seed, if needs_five { 5 } else { 4 });
     let lose = Action::Lose { node: 3 };
     let kill = |node| Action::Outage { node, cause: Outage::Kill };
@@ -102,6 +105,12 @@ fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
         }
         Bug::RepairInMassFailure => {
             generator.then_for(AT_ONCE, 14_000..15_000, Action::Split { nodes: vec![4, 5], from: Vec::new() });
+        }
+        Bug::SilentReplacementWorks => {
+            // The replacement of node 2 joins after seven seconds, and ends three seconds before the repair is due.
+            generator.layout.delays = Some(Delays { repair_ms: 6_000, rebalance_ms: 8_000 });
+            generator.then_for(AT_ONCE, 9_800..10_000, Action::NoVolume { node: 2 });
+            generator.then(6_800..7_000, lose);
         }
         Bug::RepairOfDrainedNode => {
             generator.then_for(AT_ONCE, 16_000..17_000, Action::Drain { node: 3, force: false });

@@ -118,8 +118,10 @@ impl Observer {
                 Presence::Silent(asked_ago.map_or(silence, |ago| ago.min(silence)))
             }
             // A request to join delays the repair of the silent node, but does not make that node count as working.
-            Some(_) => Presence::Heard { working_for: None, healthy_for: None },
-            None => Presence::Heard {
+            Some(_) if !planted::is(Bug::SilentReplacementWorks) => {
+                Presence::Heard { working_for: None, healthy_for: None }
+            }
+            _ => Presence::Heard {
                 working_for: streak.working_since.map(|since| since.elapsed()),
                 healthy_for: streak.healthy_since.map(|since| since.elapsed()),
             },
