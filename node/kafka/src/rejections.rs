@@ -171,12 +171,18 @@ impl Rejections {
     /// The outcome that the client is told. Call it in the order of the requests.
     pub(super) fn answer<T>(&mut self, key: Key, outcome: Result<T, Failure>) -> Result<T, Failure> {
         if let Err(failure) = &outcome
-            && (failure.leaves_gap() || failure.is_repeated)
+            && failure.leaves_gap()
         {
             self.note(key, failure, Some(Instant::now()));
             return outcome;
         }
         let Some(refused) = self.recent.get_mut(&key) else { return outcome };
+
+        if outcome.as_ref().is_err_and(|failure| failure.is_repeated) {
+            // This may be a quick retry of the rejected batch, with a whole new window of batches behind it.
+            refused.behind = PRODUCER_BATCHES_KEPT;
+            return outcome;
+        }
 
         let outcome = outcome.map_err(|failure| match failure.rejection.code {
             ErrorCode::OutOfOrderSequenceNumber => refused.failure.clone(),
@@ -254,6 +260,23 @@ mod tests {
         let third = rejections.unless_behind(KEY, || failed(NotLeaderOrFollower));
         assert_eq!(code(rejections.answer(KEY, failed(OutOfOrderSequenceNumber))), NotLeaderOrFollower);
         assert_eq!(code(rejections.answer(KEY, third)), NotLeaderOrFollower);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sequence_error_behind_a_quick_retry_repeats_the_rejection() {
+        let answer_rest_of_window = |rejections: &mut Rejections| {
+            for _ in 1..PRODUCER_BATCHES_KEPT {
+                assert_eq!(code(rejections.answer(KEY, failed(OutOfOrderSequenceNumber))), NotLeaderOrFollower);
+            }
+        };
+        let mut rejections = Rejections::default();
+        assert_eq!(code(rejections.answer(KEY, failed(NotLeaderOrFollower))), NotLeaderOrFollower);
+        answer_rest_of_window(&mut rejections);
+
+        let retry = rejections.unless_behind(KEY, || Ok(()));
+        assert_eq!(code(rejections.answer(KEY, retry)), NotLeaderOrFollower);
+        tokio::time::advance(ON_ITS_WAY).await;
+        answer_rest_of_window(&mut rejections);
     }
 
     #[tokio::test(start_paused = true)]
