@@ -28,7 +28,7 @@ pub struct Rules {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Work {
     /// The offset after the last record that may be removed.
-    /// The log's last batch always stays, so that readers reach the end.
+    /// The log's last batch always keeps a record, so that readers reach the end.
     pub end: i64,
     /// Bytes that were compacted before and must be moved again.
     pub clean_bytes: u64,
@@ -152,13 +152,15 @@ impl Rules {
         // The records before the first checkpoint are at least as old as it is.
         // Half of the maximum lag is left for the pass.
         let first = dirty.next().filter(old)?;
-        // A checkpoint at the end of the log is never overdue: only the last batch may be left before it, and that
-        // batch stays.
-        let waits = first.next_offset < machine.last_stable_offset();
-        let overdue = waits && now_ms.saturating_sub(first.leader_ts) >= self.lag_ms_max / 2;
+        let overdue = now_ms.saturating_sub(first.leader_ts) >= self.lag_ms_max / 2;
         let last = dirty.rfind(old).unwrap_or(first);
         let (clean_bytes, dirty_bytes) = (machine.moved().bytes(), machine.in_place_bytes(Some(last)));
         Some(Work { end: last.next_offset, clean_bytes, dirty_bytes, overdue })
+    }
+
+    /// The age at which a segment must be closed, so that its records can be compacted within the maximum lag.
+    pub fn segment_ms_max(&self) -> i64 {
+        self.lag_ms_max / 4
     }
 
     /// Whether `work` is overdue or dirty enough for a pass.
@@ -235,8 +237,9 @@ mod tests {
         let (machine, mut marks) = log();
         marks.push(Mark::of(machine.state(), 0));
         assert_eq!(RULES.work(0, &machine, marks.iter()).map(|work| work.end), Some(10));
-        let last = RULES.work(i64::MAX, &machine, marks[3..].iter()).unwrap();
-        assert!(!last.overdue, "the checkpoint may be all that is left: {last:?}");
+        let rules = Rules { lag_ms_max: 1_000, ..RULES };
+        let is_overdue = |now_ms| rules.work(now_ms, &machine, marks[3..].iter()).unwrap().overdue;
+        assert_eq!([499, 500].map(is_overdue), [false, true]);
     }
 
     #[test]

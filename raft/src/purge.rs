@@ -28,6 +28,9 @@ pub struct Space {
     pub checkpoint: Option<u64>,
     /// Checkpoints kept.
     pub checkpoints: usize,
+    /// If uncompacted records follow the newest checkpoint: the time at which the first one arrived, ms since 1970.
+    /// After a restart, this can be an earlier time.
+    pub open_since_ms: Option<i64>,
     /// Bytes from the first entry that a reader can need to the log end, as precise as the sparse index.
     pub retained: u64,
     /// On a leader: the match index and the node of the slowest replica.
@@ -157,6 +160,7 @@ impl Group {
                 target: checkpoints.target(machine, purged),
                 checkpoint: checkpoints.marks().next_back().map(|mark| mark.index),
                 checkpoints: checkpoints.marks().count(),
+                open_since_ms: checkpoints.open_since_ms(machine),
                 slowest: metrics.matched.iter().map(|(id, matched)| (matched.unwrap_or(0), id.node())).min(),
                 is_copied: checkpoints.is_pinned(),
                 ..Space::default()

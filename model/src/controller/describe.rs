@@ -241,9 +241,7 @@ impl<'a> EffectiveConfigs<'a> {
         let number = |name| self.topic_value(topic, name, node).parse().unwrap_or(-1);
         let limit = |name| if self.cleans_up_by("delete", topic, node) { number(name) } else { -1 };
 
-        // A compacted topic starts a new segment after at most a quarter of `max.compaction.lag.ms`, so that its
-        // records can be compacted within that time.
-        let lag_ms = self.compaction(topic, node).map_or(i64::MAX, |rules| rules.lag_ms_max / 4);
+        let lag_ms = self.compaction(topic, node).map_or(i64::MAX, |rules| rules.segment_ms_max());
         let segment_ms = number("segment.ms").min(lag_ms);
         Rules::new(limit("retention.ms"), limit("retention.bytes"), segment_ms, number("segment.bytes"))
     }

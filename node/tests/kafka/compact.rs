@@ -102,6 +102,28 @@ async fn a_log_knows_its_configs_from_its_first_record_on() {
     compacted(&node).await;
 }
 
+/// In both rounds, the only record that replaces an earlier one is in the last batch of an open segment.
+#[tokio::test]
+async fn the_maximum_lag_holds_without_further_writes_and_after_a_restart() {
+    let node = start_with(|_| ()).await;
+    node.topic(TOPIC, 1).await;
+    let mut client = node.client().await;
+    set_config(&mut client, (2, TOPIC), &[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "500")]).await;
+    for number in [0, 1, 0] {
+        assert_eq!(produced(&client.call(9, &produce(TOPIC, 0, update(number))).await).error_code, 0);
+    }
+
+    let node = node.restart(forgetful).await;
+    node.led(TOPIC).await;
+    compacted(&node).await;
+
+    let mut client = node.client().await;
+    assert_eq!(produced(&client.call(9, &produce(TOPIC, 0, update(1))).await).error_code, 0);
+    compacted(&node).await;
+    let left = records(only(&client.call(12, &fetch(0)).await));
+    assert_eq!(left.iter().map(|(offset, _)| *offset).collect::<Vec<_>>(), [2, 3]);
+}
+
 #[tokio::test]
 async fn messages_of_a_queue_stay_whatever_its_topic_says() {
     let node = start_with(forgetful).await;

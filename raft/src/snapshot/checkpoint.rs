@@ -37,6 +37,8 @@ pub(crate) struct Checkpoints {
     marks: VecDeque<(Mark, u64)>,
     /// The leader's time at the first append after the newest checkpoint.
     began: Option<i64>,
+    /// Whether this process has applied all entries after the newest checkpoint. If not, `began` can be too late.
+    has_seen_segment: bool,
     /// Index of the checkpoint that the log is, or is being, purged to. Replicas that need purged entries get it as
     /// their snapshot.
     base: Option<u64>,
@@ -89,6 +91,15 @@ impl Checkpoints {
         self.marks.iter().map(|(mark, _)| mark)
     }
 
+    /// A time that is no later than the arrival of the first record after the newest checkpoint. `None` if no record
+    /// there waits for compaction.
+    pub(crate) fn open_since_ms(&self, machine: &PartitionMachine) -> Option<i64> {
+        let (last, _) = self.marks.back().copied().unwrap_or_default();
+        let closed_end = last.next_offset.max(machine.log_start()).max(machine.clean().end);
+        let since_ms = self.began.filter(|_| self.has_seen_segment).unwrap_or(last.leader_ts);
+        (machine.next_offset() > closed_end).then_some(since_ms)
+    }
+
     /// Whether a checkpoint is due after an entry with the time `leader_ts` (0 if it has none). `ends_segment`: the
     /// entry moved the log start to the log end, or closed the segment on purpose.
     pub(crate) fn is_due(&mut self, machine: &PartitionMachine, leader_ts: i64, ends_segment: bool) -> bool {
@@ -96,6 +107,7 @@ impl Checkpoints {
         let (last, size) = self.marks.back().copied().unwrap_or_default();
         let fresh = state.log_bytes.saturating_sub(last.position);
         if fresh == 0 {
+            self.has_seen_segment = true;
             return false;
         }
         // While the nodes' clocks differ, entries have the earliest and the latest time in turn. Each step forward
@@ -122,6 +134,7 @@ impl Checkpoints {
         let data = codec::encode(checkpoint);
         self.marks.push_back((mark, data.len() as u64));
         self.began = None;
+        self.has_seen_segment = true;
         rows(group, mark, members, data)
     }
 

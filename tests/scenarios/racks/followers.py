@@ -180,7 +180,7 @@ def followers_serve_every_kind_of_log() -> None:
     for topic in ("trimmed", "transactions"):
         cluster.cli("topic", "create", topic, "--partitions=1")
     cluster.cli("topic", "create", "compacted", "--partitions=1", "--config=cleanup.policy=compact",
-                "--config=segment.ms=1000", "--config=max.compaction.lag.ms=100")
+                "--config=max.compaction.lag.ms=100")
     producer = Producer(cluster.kafka_config)
     for number in range(10):
         for topic in ("trimmed", "compacted"):
@@ -208,12 +208,7 @@ def followers_serve_every_kind_of_log() -> None:
             channel.basic_publish("", kind, b"body")
     asyncio.run(write_jetstream(cluster))
 
-    # Only a record that is later than segment.ms ends the segment, which compaction requires.
-    time.sleep(1.1)
-    producer.produce("compacted", "last", key="last")
-    producer.flush()
-
-    logs = {"trimmed": [8, 9], "compacted": [0, 9, 10], "transactions": [2]}
+    logs = {"trimmed": [8, 9], "compacted": [0, 9], "transactions": [2]}
     logs |= dict.fromkeys(("entries", "quorum", "stream", "events", "KV_bucket"), [0])
     until("the partitions sleep", lambda: min(cluster.metric("quiescent_groups").values()) >= len(logs))
     for topic, offsets in logs.items():

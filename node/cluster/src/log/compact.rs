@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::StreamExt;
 use model::GroupId;
 use model::compaction::{self, Rules, Work};
 use model::controller::{Image, Topic};
 use node_base::router::LocalPartition;
 use tokio::time::sleep;
 
-use self::pass::{Outcome, Pass};
+use self::pass::{Outcome, Pass, close_segment};
 use self::pressure::Pressure;
 use self::relief::Relief;
 use self::selection::Task;
@@ -31,6 +32,8 @@ use super::share_pins::{self, SharePins};
 const GROWTH_PART: f64 = 0.25;
 /// How often logs are looked at, unless `storage.retention_check` is shorter: Kafka's `log.cleaner.backoff.ms`.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// Segments that are closed at the same time.
+const CLOSED_AT_ONCE: usize = 8;
 
 /// A candidate for a pass.
 struct Job {
@@ -59,6 +62,30 @@ async fn share_pins_for(log: &Log, jobs: &[Job]) -> SharePins {
     SharePins::default()
 }
 
+fn check_interval(log: &Log) -> Duration {
+    log.config.storage.retention_check.min(CHECK_INTERVAL)
+}
+
+/// Closes the segments that are too old for `max.compaction.lag.ms`. An idle log has no write that would close them.
+async fn close_old_segments(log: &Log) {
+    let now_ms = log.clock.wall_ms();
+    let mut locals = log.router.locals();
+    locals.retain(|local| may_compact(local) && has_old_segment(log, local, now_ms));
+
+    let closings = futures::stream::iter(locals);
+    closings.for_each_concurrent(CLOSED_AT_ONCE, |local| async move { close_segment(log, &local).await }).await;
+}
+
+fn has_old_segment(log: &Log, local: &LocalPartition, now_ms: i64) -> bool {
+    let Some(rules) = log.compaction_of(local) else { return false };
+    let opened_by_ms = now_ms.saturating_sub(rules.segment_ms_max());
+    // With the default lag, no segment is old enough, and the log need not be looked at.
+    if opened_by_ms < 0 {
+        return false;
+    }
+    local.raft().space().and_then(|space| space.open_since_ms).is_some_and(|since_ms| since_ms <= opened_by_ms)
+}
+
 impl Log {
     /// Runs the passes that are due. Never returns.
     pub async fn compact(self) {
@@ -66,7 +93,8 @@ impl Log {
         let mut later: BTreeMap<GroupId, u64> = BTreeMap::new();
         let mut relief = Relief::default();
         loop {
-            sleep(self.config.storage.retention_check.min(CHECK_INTERVAL)).await;
+            sleep(check_interval(&self)).await;
+            Box::pin(close_old_segments(&self)).await;
             let trims = std::mem::take(&mut *self.0.unfinished_trims.lock());
             Box::pin(relief.run(&self, &trims)).await;
 
@@ -137,7 +165,11 @@ impl Log {
             let is_queue = image.queue_of_topic(topic.id).is_some();
             image.configs().compaction(topic, Some(self.node_id())).filter(|_| !is_queue)
         };
-        self.of_topic(local, rules).flatten()
+        let rules = self.of_topic(local, rules).flatten()?;
+
+        // A record can wait for one check to close its segment, and for another one to start the pass.
+        let waits_ms = 2 * check_interval(self).as_millis() as i64;
+        Some(Rules { lag_ms_max: rules.lag_ms_max.saturating_sub(waits_ms).max(0), ..rules })
     }
 
     fn of_topic<R>(&self, local: &LocalPartition, read: impl FnOnce(&Image, &Topic) -> R) -> Option<R> {

@@ -87,6 +87,14 @@ struct Measurement {
     left_batches: u64,
 }
 
+/// Makes each replica take a checkpoint. A pass can then reach the end of the log, and the replicas can purge all
+/// entries before its relocations.
+pub(super) async fn close_segment(log: &Log, local: &LocalPartition) {
+    let body = storage::codec::encode(&stream::Batch::default());
+    let payload = Payload::command(Tag::StreamBatch, log.clock.wall_ms(), body);
+    let _failure_only_delays = timeout(DEADLINE, local.raft().propose(vec![payload])).await;
+}
+
 pub(super) struct Pass<'a> {
     log: &'a Log,
     local: &'a LocalPartition,
@@ -130,7 +138,7 @@ impl<'a> Pass<'a> {
             if !self.relieves(pressure).await? {
                 return Ok(Outcome::NotWorth);
             }
-            self.close_segment().await;
+            close_segment(self.log, self.local).await;
             return self.move_all().await;
         }
 
@@ -149,12 +157,13 @@ impl<'a> Pass<'a> {
     }
 
     /// Excludes the last stable batch, from which readers learn where the log ends. Returns whether work is left.
-    /// Under pressure that batch is moved too, if possible: it may hold the tombstones that free the log.
+    /// An overdue pass, or one under pressure, moves that batch too if possible: it may hold the tombstones that erase
+    /// a key or free the log.
     async fn leave_last_batch(&mut self) -> Result<bool, Error> {
         let bounds = bounds(self.local)?;
         let mut end = self.end;
         if end >= bounds.last_stable {
-            let may_move = self.pressure.is_some();
+            let may_move = self.pressure.is_some() || self.work.overdue;
             let find = |batch: LiveBatch| {
                 if !(may_move && survives_at_end(&batch)) {
                     end = end.min(batch.base_offset);
@@ -270,13 +279,6 @@ impl<'a> Pass<'a> {
     fn fits_full_disk(&self, before: u64, left: u64) -> bool {
         let reserve = self.log.log_reader.disk_free().unwrap_or(0).min(self.log.config.storage.disk_free_bytes_min);
         left <= reserve / RESERVE_PART && 2 * left <= before
-    }
-
-    /// Makes each replica take a checkpoint, so that it can purge all entries before the relocations.
-    async fn close_segment(&self) {
-        let body = storage::codec::encode(&stream::Batch::default());
-        let _only_delays_the_purge =
-            self.commit(Payload::command(Tag::StreamBatch, self.log.clock.wall_ms(), body)).await;
     }
 
     async fn move_all(&mut self) -> Result<Outcome, Abandoned> {
