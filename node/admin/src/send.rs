@@ -48,7 +48,8 @@ impl BytesEncoding {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecordToProduce {
-    /// The partition. The default is the partition that Kafka clients choose for the key, or 0 if there is no key.
+    /// The partition. The default is the partition that Kafka's Java client chooses for the key, or 0 if there is no
+    /// key. By default, a tombstone of a compacted topic also goes to all other partitions.
     partition: Option<i32>,
     /// The key. The default is none.
     key: Option<String>,
@@ -74,6 +75,9 @@ pub struct ProducedRecord {
     partition: i32,
     /// The offset of the record; null in a dry run.
     offset: Option<i64>,
+    /// The other partitions that receive a tombstone. Omitted if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    other_partitions: Vec<i32>,
 }
 
 /// A message to publish.
@@ -138,12 +142,13 @@ pub async fn produce(
 
     let admitted = handles.log.admit_record(&new)?;
     let partition = admitted.partition();
+    let other_partitions = admitted.other_partitions();
     if record.dry_run {
-        return Ok(Json(ProducedRecord { partition, offset: None }));
+        return Ok(Json(ProducedRecord { partition, offset: None, other_partitions }));
     }
 
     let offset = admitted.send().await?;
-    Ok(Json(ProducedRecord { partition, offset: Some(offset) }))
+    Ok(Json(ProducedRecord { partition, offset: Some(offset), other_partitions }))
 }
 
 /// Publishes one message to an exchange or a queue

@@ -59,6 +59,29 @@ async fn a_keyed_record_lands_in_its_keys_partition_from_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_tombstone_reaches_every_partition_of_a_compacted_topic() {
+    let world = World::new(1, 1);
+    let node = world.start(1).await;
+    ready(node.handles()).await;
+    topic(&[node.handles()], "users", 4, 1).await;
+    let admin = node.addresses().admin;
+    let route = "/v1/topics/users/records";
+    let tombstone = json!({ "key": KEY_OF_PARTITION_3, "value": null });
+    assert_eq!(post(admin, route, tombstone.clone()).await, (200, json!({ "partition": 3, "offset": 0 })));
+
+    assert_eq!(post(admin, "/v1/configs", json!({ "set": { "log.cleanup.policy": "compact" } })).await.0, 200);
+    let everywhere = json!({ "partition": 3, "offset": 1, "other_partitions": [0, 1, 2] });
+    assert_eq!(post(admin, route, tombstone).await, (200, everywhere));
+    let (_, page) = confirm(admin, "produce?topic=users&key=k&content=null%20(tombstone)").await;
+    assert!(page.contains("Produced a tombstone to each of the 4 partitions."), "{page}");
+
+    for (partition, offset) in [2, 2, 2, 3].into_iter().enumerate() {
+        let chosen = json!({ "partition": partition, "key": "k", "value": null });
+        assert_eq!(post(admin, route, chosen).await, (200, json!({ "partition": partition, "offset": offset })));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_record_and_a_dry_run_append_nothing() {
     let world = World::new(1, 1);
     let node = world.start(1).await;

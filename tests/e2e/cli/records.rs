@@ -58,6 +58,23 @@ fn the_offsets_that_produce_prints_are_those_of_its_lines() {
 }
 
 #[test]
+fn a_tombstone_reaches_every_partition_of_a_compacted_topic() {
+    let sh = Shell::start(1);
+    sh.out("flotilla topic create t -p 3 -c cleanup.policy=compact; flotilla topic create plain -p 3");
+    // Java's partitioner gives the key `abc` partition 0 of 3.
+    sh.out("echo abc:old | flotilla topic produce t -K : -p 2");
+    let said = "4 records written to t\nwrote 1 tombstone to each of the 3 partitions";
+    sh.says(r"printf 'abc:\nabc:new\n' | flotilla topic produce t -K : -Z", said);
+    sh.says("echo abc: | flotilla topic produce t -K : -Z -p 1", "1 record written");
+    let stored = sh.out(r"flotilla topic consume t -e -Z -f '%p %o %s\n' | sort");
+    assert_eq!(stored, "0 0 NULL\n0 1 new\n1 0 NULL\n1 1 NULL\n2 0 old\n2 1 NULL\n");
+
+    let said = "1 record written to plain\nwarning: topic plain is not compacted";
+    sh.says("echo abc: | flotilla topic produce plain -K : -Z", said);
+    sh.cluster.stop();
+}
+
+#[test]
 fn kcats_options_do_what_they_do_in_kcat() {
     let sh = Shell::start(1);
     let (input, options) = (r"printf 'a\t1;;b\t;;plain;;'", r"-D ';;' -K '\x09' -k fixed -Z -H x=1 -H y");

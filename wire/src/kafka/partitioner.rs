@@ -1,12 +1,32 @@
-//! The partition of a record's key, as Kafka's default partitioner chooses it.
+//! The partitions that a record with a key goes to, if its writer chooses none.
 
-/// The index of the key's partition among `partitions`.
+use std::ops::Range;
+
+/// The index of the key's partition among `partitions`, as Kafka's default partitioner chooses it.
 ///
 /// # Panics
 /// If `partitions` is 0.
 #[must_use]
 pub fn partition_of_key(key: &[u8], partitions: usize) -> usize {
     murmur2(key) as usize % partitions
+}
+
+/// The indexes of the partitions that receive a record: the key's partition, or all of them for a tombstone of a
+/// compacted topic.
+///
+/// A tombstone deletes its key only from its own partition, and any partition can hold the key: clients hash keys in
+/// different ways, and adding partitions changes the result. A search for the key would need permission to read, and
+/// would read the whole topic.
+///
+/// # Panics
+/// If `partitions` is 0.
+#[must_use]
+pub fn partitions_of_record(key: &[u8], value: Option<&[u8]>, is_compacted: bool, partitions: usize) -> Range<usize> {
+    if is_compacted && value.is_none() {
+        return 0..partitions;
+    }
+    let index = partition_of_key(key, partitions);
+    index..index + 1
 }
 
 /// Kafka's hash of a key (seed 0x9747b28c), without the sign.

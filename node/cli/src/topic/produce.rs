@@ -44,7 +44,8 @@ pub struct Produce {
     /// Add this header to every record. Can be repeated
     #[arg(long, short = 'H', value_name = "NAME=VALUE")]
     header: Vec<String>,
-    /// Write empty keys and values as null (tombstones)
+    /// Write empty keys and values as null. In a compacted topic, a tombstone goes to every partition unless -p
+    /// is given
     #[arg(long, short = 'Z')]
     null: bool,
     #[command(flatten)]
@@ -108,6 +109,9 @@ pub async fn run(client: Client, format: Format, options: Produce) -> anyhow::Re
         format!("{} written to {topic}\n", counted(written, "record"))
     })?;
     session.warn();
+    if result.is_ok() {
+        session.writer.report_tombstones();
+    }
     result
 }
 

@@ -1,9 +1,11 @@
-//! Producing, for every protocol: which topics take records, and which partition a single record goes to.
+//! Producing, for every protocol: which topics take records, and which partitions a single record goes to.
 //! Invariant: whatever a producer sends passes [`Log::admit`] on the partition's leader before it is appended.
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use model::controller::{Image, Topic};
 use model::stream::{IdRejection, UnmetCondition};
 use model::{GroupId, PartitionIndex};
@@ -11,7 +13,7 @@ use node_base::message::{BATCH_BYTES_MAX, unmarked};
 use node_peer::rpc::requests::{Append, Request};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader};
-use wire::kafka::partitioner::partition_of_key;
+use wire::kafka::partitioner::{partition_of_key, partitions_of_record};
 
 use super::admission::{BatchValidator, InvalidBatch};
 use super::rules::Rules;
@@ -21,6 +23,8 @@ use crate::{Error, PartitionRef, PeerCallError};
 
 /// A single record travels to its leader in a request between nodes, which release 0.5.0 limits to 64 KiB.
 const RECORD_BYTES_MAX: usize = 60 << 10;
+/// The partitions to which a tombstone is sent at the same time.
+const COPIES_AT_ONCE: usize = 32;
 
 /// A producer's batch for a partition that this node leads.
 pub struct ProduceRequest<'a> {
@@ -39,7 +43,8 @@ pub struct ProduceRequest<'a> {
 pub struct NewRecord<'a> {
     pub topic: Permit<Write, Arc<Topic>>,
     pub writer: &'a Caller,
-    /// `None` stands for the key's partition, or for partition 0 if the record has no key.
+    /// `None` stands for the key's partition, or for partition 0 if the record has no key. A tombstone of a
+    /// compacted topic then also goes to all other partitions.
     pub partition: Option<i32>,
     pub key: Option<&'a [u8]>,
     /// `None` makes a tombstone.
@@ -53,6 +58,8 @@ pub struct AdmittedRecord {
     log: Log,
     partition: i32,
     group: GroupId,
+    /// The other partitions that receive the record, by number.
+    copies: BTreeMap<i32, GroupId>,
     batch: Bytes,
 }
 
@@ -96,7 +103,7 @@ impl Log {
         Ok(AppendRequest { partition, batches: vec![batch], begin: None, timeout })
     }
 
-    /// Chooses the partition of a single record, and checks the record as that partition's leader will.
+    /// Chooses the partitions of a single record, and checks the record as a partition's leader will.
     pub fn admit_record(&self, record: &NewRecord<'_>) -> Result<AdmittedRecord, ProduceError> {
         let image = self.image();
         let topic = &record.topic;
@@ -119,7 +126,15 @@ impl Log {
         let only_user_id = self.0.access.only_user_id(record.writer);
         let batch = BatchValidator::new(now_ms, batch.len()).check(batch, rules, only_user_id)?;
         check_quota(self, topic, rules, &batch)?;
-        Ok(AdmittedRecord { log: self.clone(), partition, group, batch })
+
+        let mut copies = BTreeMap::new();
+        if let (None, Some(key)) = (record.partition, record.key) {
+            for index in partitions_of_record(key, record.value, rules.keyed, topic.partitions.len()) {
+                copies.insert(index as i32, writable_group(topic, index as i32)?);
+            }
+            copies.remove(&partition);
+        }
+        Ok(AdmittedRecord { log: self.clone(), partition, group, copies, batch })
     }
 
     /// Checks a batch against the configs of its topic, on any node.
@@ -153,9 +168,29 @@ impl AdmittedRecord {
         self.partition
     }
 
-    /// Sends the record to its partition's leader, and returns its offset once a majority has it.
+    /// The partitions that receive the record besides [`Self::partition`].
+    pub fn other_partitions(&self) -> Vec<i32> {
+        self.copies.keys().copied().collect()
+    }
+
+    /// Sends the record to the leader of each of its partitions. Returns its offset in [`Self::partition`] once a
+    /// majority of every partition has it. After an error, some partitions may have the record.
     pub async fn send(self) -> Result<i64, PeerCallError> {
-        self.log.call_leader(self.group, Append { log: self.group, batch: self.batch.into() }).await
+        let groups: Vec<GroupId> = self.copies.values().copied().collect();
+        for chunk in groups.chunks(COPIES_AT_ONCE) {
+            let mut appends = Vec::new();
+            for group in chunk {
+                appends.push(self.append_to(*group));
+            }
+            for result in join_all(appends).await {
+                result?;
+            }
+        }
+        self.append_to(self.group).await
+    }
+
+    async fn append_to(&self, group: GroupId) -> Result<i64, PeerCallError> {
+        self.log.call_leader(group, Append { log: group, batch: self.batch.to_vec() }).await
     }
 }
 

@@ -72,12 +72,18 @@ async fn produce(request: &Request) -> Result<Step> {
         headers: request.pairs("headers")?,
     })?;
     let partition = record.partition();
+    let partitions = 1 + record.other_partitions().len();
     let name = topic_in_words(&request.handles.image(), &topic.name);
     if is_tombstone && !request.is_confirmed() {
         return Ok(Step::Warning(html! {
             p {
-                "Appends a tombstone to partition " (partition) " of " (name) ". If the topic is compacted, "
-                "compaction deletes the partition's earlier records with the key "
+                @if partitions > 1 {
+                    "Appends a tombstone to each of the " (partitions) " partitions of " (name) ", because any of "
+                    "them can hold the key. Compaction deletes the earlier records with the key "
+                } @else {
+                    "Appends a tombstone to partition " (partition) " of " (name) ". If the topic is compacted, "
+                    "compaction deletes the partition's earlier records with the key "
+                }
                 code { (spaced(&request.text("key"))) } "."
             }
         }));
@@ -93,7 +99,12 @@ async fn produce(request: &Request) -> Result<Step> {
     }
 
     let offset = record.send().await?;
-    Ok(Step::Done(format!("Produced at offset {offset}."), record_url(&topic.name, partition, offset)))
+    let done = if partitions > 1 {
+        format!("Produced a tombstone to each of the {partitions} partitions.")
+    } else {
+        format!("Produced at offset {offset}.")
+    };
+    Ok(Step::Done(done, record_url(&topic.name, partition, offset)))
 }
 
 async fn publish(request: &Request) -> Result<Step> {
