@@ -26,7 +26,7 @@ pub const PARTITIONS_PER_TOPIC_MAX: i32 = 10_000;
 pub const REPLICAS_PER_NODE_MAX: usize = 20_000;
 /// Topics that one auto-creation entry may make, so that a Metadata request with 10,000 names stays cheap.
 pub const AUTO_CREATED_PER_ENTRY_MAX: usize = 64;
-/// Default partitions of a topic created without a count.
+/// Partitions of a topic created without a count, if `num.partitions` is not set. A new cluster sets it to 1.
 pub const DEFAULT_PARTITIONS: i32 = 4;
 /// Default replicas of a partition, if there are so many nodes.
 pub const DEFAULT_REPLICATION: usize = 3;

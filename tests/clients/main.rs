@@ -60,6 +60,19 @@ fn all_pass_on(options: Options, arguments: &[&str]) {
     cluster.stop();
 }
 
+/// For the Kafka programs, which expect an automatically created topic to have 4 partitions, as on `peer-kafka`.
+fn all_pass_with_four_partitions(options: Options, arguments: &[&str]) {
+    let _turn = turn();
+    let cluster = Cluster::start(options);
+    let mut configure = Command::new(binary());
+    configure.args(["cluster", "config", "set", "num.partitions=4", "--admin", &cluster.nodes[0].admin]);
+    let configured = harness::feed(&mut configure, "");
+    assert!(configured.status.success(), "{configured:?}");
+
+    assert_all_pass(&cluster, arguments);
+    cluster.stop();
+}
+
 /// Runs client programs and shows their output. The failure message repeats the lines that failed.
 fn assert_all_pass(cluster: &Cluster, arguments: &[&str]) {
     let mut programs = runner(cluster, arguments).stdout(Stdio::piped()).spawn().expect("tests/clients/run starts");
@@ -107,7 +120,7 @@ fn all_pass_with_kills(clients: &[&str]) {
 
 #[test]
 fn kcat_and_confluent_kafka_write_and_read() {
-    all_pass(&["kcat", "confluent"]);
+    all_pass_with_four_partitions(Options::default(), &["kcat", "confluent"]);
 }
 
 #[test]
@@ -118,7 +131,7 @@ fn pika_works_with_queues() {
 #[test]
 #[ignore = "test-all: needs go, java and node"]
 fn every_other_client_writes_and_reads() {
-    all_pass(&["--except", "kcat confluent"]);
+    all_pass_with_four_partitions(Options::default(), &["--except", "kcat confluent"]);
 }
 
 #[test]
@@ -152,7 +165,8 @@ fn a_rolling_restart_moves_no_partition_for_nothing() {
 #[ignore = "test-long: slow"]
 fn rdkafka_passes_its_own_tests() {
     // One of its tests reads records of 1970, which a check of retention would delete first.
-    all_pass_on(Options { settings: &["storage.retention_check=1h"], ..Options::default() }, &["rdkafka"]);
+    let options = Options { settings: &["storage.retention_check=1h"], ..Options::default() };
+    all_pass_with_four_partitions(options, &["rdkafka"]);
 }
 
 #[test]

@@ -61,7 +61,8 @@ impl World {
     /// Healthy nodes with ids from 1. Each character of `racks` is the rack of a node, or `-` for none.
     fn new(level: Level, racks: &str) -> Self {
         let seen = Observation { now_ms: 1 << 40, controller_led_for: secs(HOUR), ..Observation::default() };
-        let first = FirstLevel { level: level.number(), security: Vec::new(), streams: false };
+        let first =
+            FirstLevel { level: level.number(), security: Vec::new(), streams: false, configs: Default::default() };
         let mut world = World { machine: ControllerMachine::new(), seen }.apply(Command::Begin(Named(first)));
         for (id, rack) in (1..).zip(racks.chars()) {
             world = world.register(id, (rack != '-').then(|| rack.to_string()));

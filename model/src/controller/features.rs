@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::controller::image::{Settings, change_automation};
+use crate::controller::image::{Configs, Settings, change_automation};
 use crate::controller::security::SecurityChange;
 use crate::controller::{Code, Error, Image, desired, security};
 use crate::level::{Level, LevelTooLow};
@@ -75,6 +75,10 @@ pub struct FirstLevel {
     /// because older releases cannot decode this field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams: bool,
+    /// The cluster configs that the new cluster starts with. Set only if the cluster starts with `storage.version` 8 or
+    /// higher, because older releases cannot decode this field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub configs: Configs,
 }
 
 impl UpdateFeatures {
@@ -120,13 +124,17 @@ impl Image {
 
 /// Sets the `storage.version` and the other settings that a new cluster starts with. Returns false and changes nothing
 /// if the cluster already has version 4 or higher, or if the requested version is below 4.
-pub(super) fn set_first_level(image: &mut Image, FirstLevel { level, security, streams }: FirstLevel) -> bool {
+pub(super) fn set_first_level(image: &mut Image, first: FirstLevel) -> bool {
+    let FirstLevel { level, security, streams, configs } = first;
     if image.settings.has(Level::V4) || level < Level::V4.number() {
         return false;
     }
 
     let settings = Arc::make_mut(&mut image.settings);
     settings.features.insert(STORAGE_VERSION.name.to_owned(), level);
+    for (key, value) in configs {
+        settings.cluster.entry(key).or_insert(value);
+    }
     let sections = Arc::make_mut(&mut settings.sections);
     sections.founded_at = Some(level);
     sections.streams_enabled |= streams;

@@ -24,12 +24,12 @@ async fn create(client: &mut Client, topics: Vec<CreatableTopic>, validate_only:
 }
 
 #[tokio::test]
-async fn defaults_are_four_partitions_on_as_many_nodes_as_there_are() {
+async fn defaults_are_one_partition_on_as_many_nodes_as_there_are() {
     let node = start().await;
     node.topic("first", 1).await;
     let mut client = node.client().await;
     let created = create(&mut client, vec![topic("t", -1, -1)], false).await;
-    assert_eq!((created[0].error_code, created[0].num_partitions, created[0].replication_factor), (0, 4, 1));
+    assert_eq!((created[0].error_code, created[0].num_partitions, created[0].replication_factor), (0, 1, 1));
     assert_ne!(created[0].topic_id, Uuid::ZERO);
     let configs = created[0].configs.as_ref().expect("configs since version 5");
     let find = |name: &str| configs.iter().find(|config| config.name.as_str() == name).expect("all keys");
@@ -260,6 +260,7 @@ async fn nodes_and_the_cluster_have_configs() {
     let own = describe(&mut client, 4, "1").await;
     assert_eq!((own.error_code, value(&own, "node.id")), (0, (Some("1".into()), 4)));
     assert_eq!(value(&own, "replica.lag.time.max.ms"), (Some("30000".into()), 4));
+    assert_eq!(value(&own, "num.partitions"), (Some("1".into()), 3));
     assert_eq!(describe(&mut client, 4, "").await.error_code, 0);
     assert_eq!(describe(&mut client, 4, "2").await.error_code, ErrorCode::InvalidRequest.code());
     assert_eq!(describe(&mut client, 4, "x").await.error_code, ErrorCode::InvalidRequest.code());

@@ -35,7 +35,7 @@ async fn an_empty_topic_list_means_all_topics_in_version_0_only() {
 }
 
 #[tokio::test]
-async fn asking_creates_a_topic_with_four_partitions() {
+async fn asking_creates_a_topic_with_one_partition() {
     let node = start().await;
     node.topic("first", 1).await;
     let mut client = node.client().await;
@@ -44,7 +44,7 @@ async fn asking_creates_a_topic_with_four_partitions() {
     let pending = client.call(9, &ask_for("loud", true)).await;
     assert_eq!(pending.topics[0].error_code, ErrorCode::LeaderNotAvailable.code());
     node.led("loud").await;
-    assert_eq!(client.call(9, &ask_for("loud", true)).await.topics[0].partitions.len(), 4);
+    assert_eq!(client.call(9, &ask_for("loud", true)).await.topics[0].partitions.len(), 1);
     let still = client.call(9, &ask_for("quiet", false)).await;
     assert_eq!(still.topics[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
     let illegal = client.call(9, &ask_for("no/such name", true)).await;

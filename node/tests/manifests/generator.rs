@@ -44,7 +44,12 @@ impl Generator {
                 Registration { id: NodeId(id), store: StoreId(id.into()), listeners: BTreeMap::new(), rack: None };
             generator.apply(Command::RegisterNode(node));
         }
-        let first = FirstLevel { level: Level::NEWEST.number(), security: Vec::new(), streams: generator.one_in(2) };
+        let first = FirstLevel {
+            level: Level::NEWEST.number(),
+            security: Vec::new(),
+            streams: generator.one_in(2),
+            configs: Default::default(),
+        };
         generator.apply(Command::Begin(Named(first)));
         generator
     }

@@ -136,8 +136,8 @@ fn commands() {
             UpdateFeatures: Command::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only: true });
             Upgrade: Command::Upgrade(UpdateFeatures { updates: vec![upgrade], validate_only: false });
             Topology: Command::Topology(topology());
-            Begin: Command::Begin(Named(FirstLevel { level: 4, security: Vec::new(), streams: false })),
-                Command::Begin(Named(FirstLevel { level: 4, security: super::security::changes(), streams: false }));
+            Begin: Command::Begin(Named(first_level(4))),
+                Command::Begin(Named(FirstLevel { security: super::security::changes(), ..first_level(4) }));
             Secure: Command::Secure(Named(super::security::changes()));
             SwitchStreams: Command::SwitchStreams(Named(StreamSwitch { enabled: true }));
             SetArchive: Command::SetArchive(Named(ArchiveSettings { is_on: true, every_ms: 60_000, keep_ms: 1 << 30 }));
@@ -147,10 +147,22 @@ fn commands() {
     });
 }
 
+pub(super) fn first_level(level: i16) -> FirstLevel {
+    FirstLevel { level, security: Vec::new(), streams: false, configs: BTreeMap::new() }
+}
+
+#[test]
+fn begin_with_configs() {
+    check("8/controller-begin", |golden| {
+        let configs = BTreeMap::from([("num.partitions".to_owned(), "1".to_owned())]);
+        pin(golden, "Begin", &Command::Begin(Named(FirstLevel { configs, ..first_level(8) })));
+    });
+}
+
 #[test]
 fn begin_with_streams() {
     check("6/controller-begin", |golden| {
-        pin(golden, "Begin", &Command::Begin(Named(FirstLevel { level: 6, security: Vec::new(), streams: true })));
+        pin(golden, "Begin", &Command::Begin(Named(FirstLevel { streams: true, ..first_level(6) })));
     });
 }
 

@@ -127,7 +127,7 @@ def check_gauges(cluster: Cluster) -> None:
 
 
 def short_lived_ids(cluster: Cluster, size: int) -> None:
-    cluster.cli("topic", "create", TOPIC)
+    cluster.cli("topic", "create", TOPIC, "--partitions=4")
     idle = Producer({"bootstrap.servers": cluster.kafka, "transactional.id": "billing-1"})
     idle.init_transactions(PATIENCE)
     commit(idle)

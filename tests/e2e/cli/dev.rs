@@ -90,6 +90,7 @@ fn data_is_there_after_a_restart_of_the_whole() {
     let directory = tempfile::tempdir().expect("a folder");
     let options = || Options { data: Some(directory.path().join("data")), ..Options::default() };
     let cluster = Cluster::start(options());
+    ok(&["topic", "create", "kept", "-p", "4", "-b", &cluster.bootstrap()], "");
     ok(&["topic", "produce", "kept", "-b", &cluster.bootstrap()], "one\ntwo\nthree\n");
     cluster.stop();
     let cluster = Cluster::start(options());

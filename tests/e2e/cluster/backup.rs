@@ -113,7 +113,7 @@ fn a_restore_of_records_that_retention_would_delete_fails_until_they_are_kept_or
     let at = format!("-b {}", source.bootstrap());
     fs::write(home.join("lines"), "a\nb\nc\n").unwrap();
     for topic in ["brief", "lasting"] {
-        flotilla(home, &format!("topic create {topic} {at}")).unwrap();
+        flotilla(home, &format!("topic create {topic} -p 4 {at}")).unwrap();
         let mut produce = Command::new(binary());
         produce.args(format!("topic produce {topic} {at}").split(' '));
         assert!(produce.stdin(fs::File::open(home.join("lines")).unwrap()).status().unwrap().success());
@@ -153,7 +153,7 @@ fn a_tenant_above_its_disk_quota_is_restored_whole_and_keeps_the_quota() {
         });
     };
     let source = started(Servers::new(1, &[]));
-    ok(&source, "topic create shop.orders", "");
+    ok(&source, "topic create shop.orders -p 4", "");
     ok(&source, "topic produce shop.orders", "a\nb\nc\n");
     ok(&source, "queue declare jobs", "");
     ok(&source, "topic produce jobs", "a\n");

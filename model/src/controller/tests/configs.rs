@@ -193,7 +193,7 @@ fn the_backoff_of_a_share_group_needs_level_6() {
 
 fn begun(mut machine: ControllerMachine) -> ControllerMachine {
     let at = At { index: 1, term: 1, leader_ts: 0 };
-    let first = FirstLevel { level: 4, security: Vec::new(), streams: false };
+    let first = FirstLevel { level: 4, security: Vec::new(), streams: false, configs: Default::default() };
     machine.apply(at, Command::Begin(Named(first)), &mut Out::default());
     machine
 }
@@ -201,9 +201,22 @@ fn begun(mut machine: ControllerMachine) -> ControllerMachine {
 #[test]
 fn only_the_first_begin_enables_streams() {
     for (mut machine, is_first) in [(cluster(1), true), (begun(cluster(1)), false)] {
-        let first = FirstLevel { level: 6, security: Vec::new(), streams: true };
+        let first = FirstLevel { level: 6, security: Vec::new(), streams: true, configs: Default::default() };
         machine.apply(At { index: 2, term: 1, leader_ts: 0 }, Command::Begin(Named(first)), &mut Out::default());
         assert_eq!(machine.image().streams().streams_enabled(), is_first);
+    }
+}
+
+#[test]
+fn only_the_first_begin_stores_its_configs_and_keeps_those_that_are_set() {
+    let mut configured = cluster(1);
+    assert_eq!(change(&mut configured, &ConfigResource::Cluster, "num.partitions", Some("6")), None);
+
+    for (mut machine, partitions) in [(cluster(1), 1), (configured, 6), (begun(cluster(1)), 4)] {
+        let configs = [("num.partitions".to_owned(), "1".to_owned())].into();
+        let first = FirstLevel { level: 8, security: Vec::new(), streams: false, configs };
+        machine.apply(At { index: 2, term: 1, leader_ts: 0 }, Command::Begin(Named(first)), &mut Out::default());
+        assert_eq!(ControllerMachine::restore(machine.snapshot()).image().default_partitions(), partitions);
     }
 }
 
@@ -224,7 +237,7 @@ fn classic_queues_count_deliveries_by_default_only_in_a_cluster_that_was_created
     let key = crate::config::CLASSIC_DELIVERY_COUNT;
     for (level, expected) in [(6, "true"), (7, "false")] {
         let mut machine = cluster(1);
-        let first = FirstLevel { level, security: Vec::new(), streams: false };
+        let first = FirstLevel { level, security: Vec::new(), streams: false, configs: Default::default() };
         machine.apply(At { index: 1, term: 1, leader_ts: 0 }, Command::Begin(Named(first)), &mut Out::default());
         let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: 7, may_lower: false };
         apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));

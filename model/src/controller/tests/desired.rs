@@ -8,7 +8,7 @@ use crate::level::Level;
 
 fn founded_at(level: Level, nodes: u32) -> ControllerMachine {
     let mut machine = cluster(nodes);
-    let first = FirstLevel { level: level.number(), security: Vec::new(), streams: false };
+    let first = FirstLevel { level: level.number(), security: Vec::new(), streams: false, configs: Default::default() };
     apply(&mut machine, Command::Begin(Named(first)));
     machine
 }

@@ -9,7 +9,7 @@ use crate::level::Level;
 /// Four nodes and the topic `t`, whose two partitions the controller has placed.
 fn founded_at(level: Level) -> ControllerMachine {
     let mut machine = cluster(4);
-    let first = FirstLevel { level: level.number(), security: Vec::new(), streams: false };
+    let first = FirstLevel { level: level.number(), security: Vec::new(), streams: false, configs: Default::default() };
     apply(&mut machine, Command::Begin(Named(first)));
     after(machine, vec![create(vec![NewTopic { partitions: 2, replication: 3, ..topic("t", 1) }])])
 }

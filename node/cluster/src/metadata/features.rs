@@ -50,6 +50,17 @@ pub struct FeatureChange {
     pub dry_run: bool,
 }
 
+/// The cluster configs that a new cluster stores. The controller reads the built-in defaults when it applies a command,
+/// so those can never change.
+fn first_configs(level: i16) -> BTreeMap<String, String> {
+    let mut configs = BTreeMap::new();
+    if level >= Level::V8.number() {
+        // As in Kafka, so that an automatically created topic keeps the order of records without keys.
+        configs.insert("num.partitions".to_owned(), "1".to_owned());
+    }
+    configs
+}
+
 impl Metadata {
     /// Lists the cluster's versioned features, such as `storage.version`, with their current and supported levels, as
     /// `kafka-features.sh describe` does.
@@ -84,13 +95,13 @@ impl Metadata {
     }
 
     /// Sets a new cluster's format version (`storage.version`) to `level`, which all its initial nodes support. The
-    /// same controller command stores the initial users and security settings.
+    /// same controller command stores the initial users, security settings and configs.
     pub(crate) async fn begin(&self, level: i16) -> Result<(), MetadataChangeError> {
         // Only a cluster that is bootstrapped with `cluster.initial_credentials` starts with RabbitMQ-style streams
         // enabled. In other clusters, declaring a queue with `x-queue-type: stream` creates an ordinary queue by
         // default.
         let streams = !self.access.settings().initial_credentials.is_empty();
-        let first = FirstLevel { level, security: self.first_security(level), streams };
+        let first = FirstLevel { level, security: self.first_security(level), streams, configs: first_configs(level) };
         for result in outcome::each(self.control(Permit::node(Command::Begin(Named(first)))).await?.outcome)? {
             result?;
         }

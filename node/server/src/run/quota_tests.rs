@@ -84,5 +84,5 @@ async fn partitions_count_also_if_their_client_does_not_wait_for_them() {
     handles.cluster.topics().auto_create(&bob, "used", &handles.cluster.topics().auto_create_meter());
     settle().await;
     let owed = |caller: &Caller| handles.access.throttle_of(caller).debt(Rate::Mutate).as_secs().div_ceil(1_000);
-    assert_eq!([owed(&ann), owed(&bob)], [3, 4]);
+    assert_eq!([owed(&ann), owed(&bob)], [3, 1]);
 }

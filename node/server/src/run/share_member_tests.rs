@@ -46,7 +46,7 @@ async fn members_follow_a_later_topic_and_expire_by_the_session_of_their_share_g
     heartbeat(handles, "silent", 0).await.unwrap();
     let joined = heartbeat(handles, "busy", 0).await.unwrap();
     assert_eq!(joined.assigned.map(|topic_partitions| topic_partitions.len()), Some(0));
-    let topics = vec![NewTopic::named("orders", TOPIC)];
+    let topics = vec![NewTopic { partitions: 4, ..NewTopic::named("orders", TOPIC) }];
     let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
     handles.cluster.metadata().control(Permit::node(create)).await.unwrap();
 

@@ -56,7 +56,7 @@ fn commit_of(offset: i64) -> Commit {
 impl Client {
     async fn new(node: &Node, is_v2: bool) -> Self {
         let handles = node.handles().clone();
-        let topics = vec![NewTopic::named("orders", TOPIC)];
+        let topics = vec![NewTopic { partitions: 4, ..NewTopic::named("orders", TOPIC) }];
         let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
         handles.cluster.metadata().control(Permit::node(create)).await.unwrap();
         settle().await;

@@ -19,7 +19,9 @@ use model::{NodeId, Reply, StoreId, TopicId};
 use storage::codec;
 
 use super::replay::{self, Coverage, Log, Script};
-use crate::golden_tests::controller::{TOPIC, migration_command, migration_record, quota_changes, registration, texts};
+use crate::golden_tests::controller::{
+    TOPIC, first_level, migration_command, migration_record, quota_changes, registration, texts,
+};
 use crate::golden_tests::security::{bind, changes as security_changes, streams_acl};
 use crate::golden_tests::topology::{policy, put_strings, subject_stream};
 use crate::machine::Machine;
@@ -73,7 +75,7 @@ fn change(log: &mut Log<'_>, vhost: &str, change: TopologyChange) -> Result<(), 
 
 pub(super) fn bootstrap(log: &mut Log<'_>, level: i16) {
     apply(log, Command::Found { cluster_id: "flotilla-test".to_owned(), founders: 3 });
-    apply(log, Command::Begin(Named(FirstLevel { level, security: Vec::new(), streams: false })));
+    apply(log, Command::Begin(Named(first_level(level))));
     for id in 1..=3_u32 {
         apply(log, Command::RegisterNode(Registration { id: NodeId(id), store: StoreId(id.into()), ..registration() }));
     }
@@ -301,8 +303,8 @@ fn upgrade_to_level6(log: &mut Log<'_>) {
 /// Only the first `Begin` sets the credentials and enables streams.
 fn secure_start(log: &mut Log<'_>) {
     apply(log, Command::Found { cluster_id: "flotilla-test".to_owned(), founders: 3 });
-    apply(log, Command::Begin(Named(FirstLevel { level: 6, security: security_changes(), streams: true })));
-    apply(log, Command::Begin(Named(FirstLevel { level: 6, security: vec![put_user("cy")], streams: false })));
+    apply(log, Command::Begin(Named(FirstLevel { security: security_changes(), streams: true, ..first_level(6) })));
+    apply(log, Command::Begin(Named(FirstLevel { security: vec![put_user("cy")], ..first_level(6) })));
 }
 
 /// A disk quota needs its virtual host and is deleted with it. A topic prefix needs no topic.
@@ -477,7 +479,7 @@ fn desired_replicas(log: &mut Log<'_>) {
         Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false })
     };
     apply(log, Command::Found { cluster_id: "flotilla-test".to_owned(), founders: 1 });
-    apply(log, Command::Begin(Named(FirstLevel { level: 7, security: Vec::new(), streams: false })));
+    apply(log, Command::Begin(Named(first_level(7))));
     apply(log, Command::RegisterNode(Registration { id: NodeId(1), store: StoreId(1), ..registration() }));
     change(log, "/", declare("older", 1)).unwrap();
     apply(log, create("unknown", 2, -1));

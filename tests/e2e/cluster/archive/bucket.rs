@@ -95,7 +95,7 @@ fn object_lock_preserves_an_archive_whose_objects_are_overwritten_and_deleted() 
     let store = S3Server::with_locked_bucket();
     let desk = Desk::new(&store);
     let source = started(desk.servers(1));
-    ok(&source, "topic create ships", "");
+    ok(&source, "topic create ships -p 4", "");
     ok(&source, "archive on --every 1h", "");
     for lines in ["ketch\nsloop\n", "yawl\n"] {
         ok(&source, "topic produce ships", lines);
