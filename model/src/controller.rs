@@ -81,7 +81,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::{At, Effect};
 use crate::check;
-use crate::controller::topology::streams;
 use crate::ids::NodeId;
 use crate::named::Named;
 use crate::partition::Out;
@@ -157,6 +156,7 @@ pub enum Command {
     Begin(Named<FirstLevel>),
     /// Changes users, ACLs, grants, the certificate authority, or the requirements for TLS and authentication.
     Secure(Named<Vec<SecurityChange>>),
+    /// Replay only.
     SwitchStreams(Named<StreamSwitch>),
     SetArchive(Named<ArchiveSettings>),
     SetQuotas(Named<Vec<QuotaChange>>),
@@ -384,7 +384,7 @@ fn apply(image: &mut Image, command: Command, now_ms: i64) -> (bool, Outcome) {
         Command::Upgrade(update) => any_ok(features::update_features(image, update, true), Outcome::Each),
         Command::Begin(Named(first)) => (features::set_first_level(image, first), Outcome::Each(vec![Ok(())])),
         Command::Secure(Named(changes)) => any_ok(security::secure(image, changes), Outcome::Each),
-        Command::SwitchStreams(Named(switch)) => (streams::switch_streams(image, switch), Outcome::Each(vec![Ok(())])),
+        Command::SwitchStreams(Named(switch)) => (replay::switch_streams(image, switch), Outcome::Each(vec![Ok(())])),
         Command::SetArchive(Named(settings)) => (image::set_archive(image, settings), Outcome::Each(vec![Ok(())])),
         Command::SetQuotas(Named(changes)) => any_ok(quotas::set_quotas(image, changes), Outcome::Each),
         Command::Migrate(Named(command)) => any_ok(vec![command.apply(image, now_ms)], Outcome::Each),

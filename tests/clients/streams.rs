@@ -24,15 +24,15 @@ fn start(nodes: u16) -> (Servers, Program) {
 }
 
 #[test]
-fn pika_reads_streams_once_they_are_on() {
+fn pika_reads_streams() {
     let _turn = turn();
     let (mut servers, mut pika) = start(3);
-    pika.ask("off");
-    assert!(servers.node(1).said(0).contains("flotilla cluster streams on"), "the log names the switch");
+    pika.ask("in_name_only");
+    assert!(servers.node(1).said(0).contains("delete the queue and declare it again"), "the log names the remedy");
     redis::run(servers.node(2).redis(), "XADD by-redis * data 0");
     pika.ask("made_by_redis");
 
-    for step in ["on", "offsets", "credit", "filters", "refusals", "operators", "limits", "other_writers"] {
+    for step in ["declarations", "offsets", "credit", "filters", "refusals", "operators", "limits", "other_writers"] {
         pika.ask(step);
     }
 

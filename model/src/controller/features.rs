@@ -71,8 +71,7 @@ pub struct FirstLevel {
     /// cluster is never unprotected.
     #[serde(default, skip_serializing_if = "is_default")]
     pub security: Vec<SecurityChange>,
-    /// Enables RabbitMQ streams in the new cluster. Set only if the cluster starts with `storage.version` 6 or higher,
-    /// because older releases cannot decode this field.
+    /// Replay only: enables RabbitMQ streams for nodes of 0.5.0 and earlier.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams: bool,
     /// The cluster configs that the new cluster starts with. Set only if the cluster starts with `storage.version` 8 or

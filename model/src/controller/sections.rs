@@ -38,8 +38,8 @@ pub struct Sections {
     /// as queues, and an entry here is what marks a queue as a stream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams: Arc<BTreeMap<u32, Origin>>,
-    /// Whether an AMQP declaration with `x-queue-type: stream` creates a RabbitMQ stream. Otherwise, it creates an
-    /// ordinary queue.
+    /// Whether a node of 0.5.0 creates a RabbitMQ stream for `x-queue-type: stream`, rather than an ordinary queue.
+    /// This release always creates a stream.
     #[serde(default, skip_serializing_if = "is_default")]
     pub streams_enabled: bool,
     /// The subjects and retention limits of each NATS JetStream stream, by Raft group id. The partition that stores

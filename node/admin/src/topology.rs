@@ -7,7 +7,7 @@ use model::exchange::Binding;
 use node_cluster::access::Caller;
 use node_queues::{
     BindingReport, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueReport,
-    Streams, VhostReport,
+    VhostReport,
 };
 use node_services::handles::NodeHandles;
 use node_services::rule_check::Rule;
@@ -91,27 +91,6 @@ pub async fn delete_queue(
 ) -> Result<Json<Nothing>, Problem> {
     handles.queues.topology().delete_queue(&caller, deletion.vhost(), &queue).await?;
     Ok(Json(Nothing {}))
-}
-
-/// Reports whether declaring a queue of the type `stream` creates a RabbitMQ stream
-#[utoipa::path(get, path = "/v1/cluster/streams", tag = "queues", responses((status = 200,
-    description = "The current setting", body = Streams)))]
-pub async fn streams(State(handles): State<NodeHandles>) -> Json<Streams> {
-    Json(Streams { enabled: handles.image().streams().streams_enabled() })
-}
-
-/// Sets whether declaring a queue of the type `stream` creates a RabbitMQ stream
-#[utoipa::path(post, path = "/v1/cluster/streams", tag = "queues", request_body = Streams,
-    responses((status = 200, description = "The setting is applied", body = Streams),
-        (status = "default", description = "The controller does not respond",
-            body = Problem, content_type = "application/problem+json")))]
-pub async fn switch_streams(
-    State(handles): State<NodeHandles>,
-    Extension(caller): Extension<Caller>,
-    InBody(wanted): InBody<Streams>,
-) -> Result<Json<Streams>, Problem> {
-    handles.queues.topology().switch_streams(&caller, wanted).await?;
-    Ok(Json(wanted))
 }
 
 /// Lists the virtual hosts

@@ -1,11 +1,10 @@
-//! `flotilla cluster info|health|can-stop|config|features|streams|recover`: one answer about all nodes.
+//! `flotilla cluster info|health|can-stop|config|features|recover`: one answer about all nodes.
 
 mod can_stop;
 mod config;
 mod features;
 mod health;
 mod recover;
-mod streams;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -46,13 +45,6 @@ pub enum Verb {
         #[command(subcommand)]
         verb: features::Verb,
     },
-    /// Show or set whether declaring a queue with x-queue-type=stream creates a RabbitMQ stream. Existing queues and
-    /// streams do not change
-    #[command(after_help = "Examples:\n  flotilla cluster streams\n  flotilla cluster streams on")]
-    Streams {
-        /// New state. If omitted, the current state is shown
-        state: Option<streams::State>,
-    },
     /// Repair the cluster after nodes are lost for good, even without a majority. This can lose acknowledged writes.
     /// Without --yes, print the plan and change nothing
     #[command(
@@ -66,7 +58,6 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
         Verb::Info => info(address, format).await,
         Verb::Config { verb } => config::run(address, verb, format).await,
         Verb::Features { verb } => features::run(address, verb, format).await,
-        Verb::Streams { state } => streams::run(address, state, format).await,
         Verb::CanStop(options) => can_stop::run(address, &options, format).await,
         Verb::Recover(options) => recover::run(address, &options, format).await,
         Verb::Health { wait, timeout } => {

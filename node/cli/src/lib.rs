@@ -96,7 +96,7 @@ enum Command {
     Cursor(cursor::Options),
     /// Kafka transactions: ls, describe, abort
     Transaction(Noun<transaction::Verb>),
-    /// Cluster status and settings: info, health, can-stop, config, features, streams, recover
+    /// Cluster status and settings: info, health, can-stop, config, features, recover
     Cluster(Noun<cluster::Verb>),
     /// Nodes: ls, describe, add, drain, undrain, decommission, recommission, rm
     Node(Noun<node::Verb>),

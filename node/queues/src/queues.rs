@@ -79,7 +79,7 @@ pub use streams::{KeyError, StreamLogs};
 pub use topology::{
     ArgumentError, ArgumentsOf, BindingReport, Declaration, DeclaredQueue, DestinationKind, Draft, ExchangeDeclaration,
     ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueKind, QueueReport, QueueReports,
-    QueueTopology, STREAM_IN_NAME_ONLY, Scalar, StreamDeclaration, Streams, TopologyFailure, Values, VhostReport,
+    QueueTopology, STREAM_IN_NAME_ONLY, Scalar, StreamDeclaration, TopologyFailure, Values, VhostReport,
     await_first_leader,
 };
 

@@ -20,6 +20,7 @@ mod policies;
 mod quotas;
 mod rabbit_rules;
 mod replies;
+mod streams;
 mod tools;
 mod traces;
 mod vhosts;

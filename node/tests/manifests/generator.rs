@@ -9,7 +9,7 @@ use model::controller::security::{
 };
 use model::controller::topology::{
     AppliesTo, Arguments, ExchangeSpec, NewQueue, NewStream, Origin, Owner, Policy, PutStream, QueueSpec, RESERVED,
-    StreamSwitch, TopologyChange, VhostMetadata,
+    TopologyChange, VhostMetadata,
 };
 use model::controller::{
     Command, ConfigOp, ConfigResource, ControllerMachine, CreateTopics, DeleteTopics, FirstLevel, Image,
@@ -33,23 +33,22 @@ pub const NKEY: &str = "UC2TGG5WVNMXNT36ETT3OE4A7DIQXTRW7ZJENYBYCKZYBS63EOJF6XUH
 pub struct Generator {
     random: StdRng,
     controller: ControllerMachine,
+    /// If false, the generator stores what 0.5.0 could: ordinary queues of the type `stream`, and an invalid `max-age`.
+    has_streams: bool,
 }
 
 impl Generator {
     /// Starts with an empty cluster of three nodes.
     pub fn new(seed: u64) -> Self {
-        let mut generator = Self { random: StdRng::seed_from_u64(seed), controller: ControllerMachine::new() };
+        let mut generator =
+            Self { random: StdRng::seed_from_u64(seed), controller: ControllerMachine::new(), has_streams: true };
         for id in 1..=3_u32 {
             let node =
                 Registration { id: NodeId(id), store: StoreId(id.into()), listeners: BTreeMap::new(), rack: None };
             generator.apply(Command::RegisterNode(node));
         }
-        let first = FirstLevel {
-            level: Level::NEWEST.number(),
-            security: Vec::new(),
-            streams: generator.one_in(2),
-            configs: Default::default(),
-        };
+        generator.has_streams = generator.one_in(2);
+        let first = FirstLevel { level: Level::NEWEST.number(), security: Vec::new(), streams: false, configs: Default::default() };
         generator.apply(Command::Begin(Named(first)));
         generator
     }
@@ -64,7 +63,10 @@ impl Generator {
 
     pub fn apply_random(&mut self) {
         let command = match self.random.random_range(0..20) {
-            0 => Some(Command::SwitchStreams(Named(StreamSwitch { enabled: self.one_in(2) }))),
+            0 => {
+                self.has_streams = self.one_in(2);
+                None
+            }
             1 => Some(self.topic()),
             2 => Some(Command::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Name(self.text(&NAMES))] })),
             3 | 4 => self.config(),
@@ -199,7 +201,8 @@ impl Generator {
             }),
         };
         // A node does this before it proposes the change.
-        let change = self.image().streams().with_streams(&vhost, change.in_newest_form()).ok()?;
+        let change = change.in_newest_form();
+        let change = if self.has_streams { self.image().streams().with_streams(&vhost, change).ok()? } else { change };
         Some(Command::Topology(Box::new(TopologyCommand { vhost, change })))
     }
 

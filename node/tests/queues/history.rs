@@ -12,7 +12,7 @@ use wire::kafka::Str;
 use wire::kafka::messages::OffsetCommitRequest;
 use wire::kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 
-use crate::queues::{AGAIN, Consumer, declare, leader_and_other, publish, text};
+use crate::queues::{AGAIN, Consumer, declare, declare_stream_in_name_only, leader_and_other, publish, text};
 use crate::support::node::{Node, coordinated, set_cluster_config, set_config, start, start_three, start_with, until};
 
 const MESSAGES: usize = 100;
@@ -61,6 +61,7 @@ async fn only_history_that_nobody_asked_for_gives_way_and_a_trim_frees_the_rest(
     let node = start().await;
     let queues = &node.handles().queues;
     node.topic("older", 1).await;
+    declare_stream_in_name_only(node.handles(), "stream").await;
     let plain = purged(&node, "plain", Arguments::default()).await;
     let waiting = filled(&node, "waiting", Arguments::default()).await;
     let retained = purged(&node, "retained", Arguments::default()).await;

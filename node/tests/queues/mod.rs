@@ -67,6 +67,16 @@ pub async fn declare(handles: &NodeHandles, name: &str, arguments: Arguments) ->
     .await
 }
 
+/// Creates an ordinary queue that has the type `stream`, as 0.5.0 could.
+pub async fn declare_stream_in_name_only(handles: &NodeHandles, name: &str) {
+    let topology = handles.queues.topology();
+    let wanted = serde_json::json!({ "name": name, "arguments": { "x-queue-type": "stream" } });
+    let wanted = node_queues::Declaration::OrdinaryQueue(serde_json::from_value(wanted).unwrap());
+    let mut draft = until("the controller", || async { topology.draft().await.ok() }).await;
+    let command = draft.declare(wanted).unwrap().expect("a new queue");
+    Box::pin(topology.commit_drafted(&Caller::owner(), &command)).await.unwrap();
+}
+
 pub async fn publish(handles: &NodeHandles, queue: &Arc<Queue>, texts: impl IntoIterator<Item = String>) {
     let outcomes = texts
         .into_iter()

@@ -23,7 +23,6 @@ from plan import BOOTSTRAP, Mismatch, eventually, expect
 
 ADMINS = os.environ["FLOTILLA_ADMIN"].split(",")
 STREAM = {"x-queue-type": "stream"}
-SWITCH = "flotilla cluster streams on"
 
 
 def flotilla(*words: str) -> str:
@@ -94,46 +93,42 @@ def refused(code: int, words: str, run: Callable[[BlockingChannel], Any]) -> Non
         connection.close()
 
 
-def off() -> None:
-    """Without the switch, the type makes an ordinary queue, and operators are told."""
-    has("the switch", flotilla("cluster", "streams"), "streams are off")
-    channel = declare("old", {"x-message-ttl": 3_600_000, "x-max-age": "anything"})
-    publish(channel, "old", range(3))
-    consumer = Consumer("old", auto_ack=True, arguments={"x-stream-offset": "next"})
+def declare_in_name_only(name: str) -> None:
+    """Creates an ordinary queue that has the type stream, as 0.5.0 could."""
+    manifest = {"queue": [{"name": name, "stream": False, "arguments": STREAM}]}
+    status, text = http("POST", "/v1/manifest", {"manifest": manifest})
+    expect(text, status, 200)
+
+
+def in_name_only() -> None:
+    """An ordinary queue of the type stream stays one when it is declared again, and operators are told."""
+    declare_in_name_only("old")
+    publish(declare("old"), "old", range(3))
+    consumer = Consumer("old", auto_ack=True)
     expect("deliveries", [(body, properties.headers) for _, properties, body in consumer.wait(3)], [(b"0", None), (b"1", None), (b"2", None)])
     consumer.close()
-    has("describe", flotilla("queue", "describe", "old"), SWITCH)
-
-    document = {"queues": [{"name": "imported-off", "vhost": "/", "durable": True, "arguments": STREAM}]}
-    has("the import", http("POST", "/api/definitions", document)[1], SWITCH)
-    http("PUT", "/api/vhosts/typed", {"default_queue_type": "stream"})
-    flotilla("queue", "declare", "before", "--vhost", "typed")
-    expect("by the default type", report("before", "typed")["kind"], "stream_in_name_only")
+    has("describe", flotilla("queue", "describe", "old"), "delete the queue and declare it again")
 
 
 def made_by_redis() -> None:
-    """The test has added one entry through the Redis listener, while the switch is off."""
+    """The test has added one entry through the Redis listener."""
     publish(declare("by-redis"), "by-redis", range(1, 3))
     reads("a stream of Redis", reader("by-redis"), range(3))
 
 
-def on() -> None:
-    """Every way of declaring makes a stream, and what was a queue stays one."""
-    has("the switch", flotilla("cluster", "streams", "on"), "streams are on")
-    channel = declare("old", {"x-message-ttl": 3_600_000, "x-max-age": "anything"})
-    publish(channel, "old", range(1))
-    expect("a get from the old queue", get(channel, "old")[2], b"0")
-
+def declarations() -> None:
+    """Every way of declaring makes a stream."""
     declare("by-amqp")
     flotilla("queue", "declare", "by-v1", "-a", "x-queue-type=stream", "-a", "x-max-age=7D")
     http("PUT", "/api/queues/%2F/by-api", {"durable": True, "arguments": STREAM})
     document = {"queues": [{"name": "by-import", "vhost": "/", "durable": True, "arguments": STREAM}]}
     expect("the import", http("POST", "/api/definitions", document), (204, ""))
+    http("PUT", "/api/vhosts/typed", {"default_queue_type": "stream"})
     flotilla("queue", "declare", "by-default", "--vhost", "typed")
 
     kinds = {queue["name"]: queue["kind"] for queue in json.loads(http("GET", "/v1/queues")[1])}
     streams = dict.fromkeys(["by-redis", "by-amqp", "by-v1", "by-api", "by-import", "by-default"], "stream")
-    expect("kinds", kinds, streams | dict.fromkeys(["old", "imported-off", "before"], "stream_in_name_only"))
+    expect("kinds", kinds, streams | {"old": "stream_in_name_only"})
     exported = json.loads(http("GET", "/api/definitions/typed")[1])["queues"]
     expect("the export", [queue["arguments"] for queue in exported if queue["name"] == "by-default"], [STREAM])
 
@@ -239,11 +234,12 @@ def operators() -> None:
     expect("/api", (shown["type"], shown["messages"]), ("stream", 35))
 
     # The old queue shows that a backlog would be found.
-    publish(declare("imported-off"), "imported-off", range(1))
+    declare_in_name_only("unread")
+    publish(declare("unread"), "unread", range(1))
     findings = http("GET", "/v1/findings")[1]
     metrics = "".join(urllib.request.urlopen(f"http://{admin}/metrics", timeout=60).read().decode() for admin in ADMINS)
-    expect("findings", ["imported-off" in findings, "events" in findings], [True, False])
-    expect("metrics", [f'messages_ready{{queue="{name}"' in metrics for name in ("imported-off", "events")], [True, False])
+    expect("findings", ["unread" in findings, "events" in findings], [True, False])
+    expect("metrics", [f'messages_ready{{queue="{name}"' in metrics for name in ("unread", "events")], [True, False])
 
 
 def limits() -> None:
@@ -325,8 +321,7 @@ class Failover:
 
 def before_restart() -> None:
     """Ends with more commands than lie between two snapshots of the controller."""
-    declare("ordinary")
-    flotilla("cluster", "streams", "on")
+    declare_in_name_only("ordinary")
     channel = declare("kept", {"x-max-age": "1D"})
     publish(channel, "kept", range(3))
     with ThreadPoolExecutor(10) as pool:
@@ -334,20 +329,18 @@ def before_restart() -> None:
 
 
 def after_restart() -> None:
-    """Streams stay streams, also once the switch is off again."""
-    has("the switch", flotilla("cluster", "streams"), "streams are on")
-    has("the switch", flotilla("cluster", "streams", "off"), "streams are off")
-    declare("later")
+    """Streams and queues keep their kinds."""
+    declare("ordinary")
     publish(declare("kept", {"x-max-age": "1D"}), "kept", range(3, 5))
     reads("the stream", reader("kept"), range(5))
-    expect("kinds", [report(name)["kind"] for name in ("kept", "ordinary", "later")], ["stream"] + ["stream_in_name_only"] * 2)
+    expect("kinds", [report(name)["kind"] for name in ("kept", "ordinary")], ["stream", "stream_in_name_only"])
 
 
 def main() -> None:
     logging.disable(logging.CRITICAL)
     failover = Failover()
-    steps = [off, made_by_redis, on, offsets, credit, filters, refusals, operators, limits, other_writers, failover.before,
-             failover.after, before_restart, after_restart]
+    steps = [in_name_only, made_by_redis, declarations, offsets, credit, filters, refusals, operators, limits, other_writers,
+             failover.before, failover.after, before_restart, after_restart]
     by_name = {step.__name__: step for step in steps}
     for line in sys.stdin:
         print(line.strip(), by_name[line.strip()]() or "ok", flush=True)

@@ -1,6 +1,6 @@
 """What Redis' clients, named cursors, RabbitMQ's streams and NATS' consumers see of Kafka's transactions on a topic.
 
-Needs FLOTILLA_BOOTSTRAP, FLOTILLA_REDIS, FLOTILLA_AMQP, FLOTILLA_NATS and FLOTILLA_ADMIN, and switches streams on.
+Needs FLOTILLA_BOOTSTRAP, FLOTILLA_REDIS, FLOTILLA_AMQP, FLOTILLA_NATS and FLOTILLA_ADMIN.
 A transaction's end is answered before its marker is applied, so what follows from an end is waited for.
 """
 
@@ -160,7 +160,6 @@ def last_marker() -> int:
 
 
 def amqp_stream() -> int:
-    http("/v1/cluster/streams", {"enabled": True})
     topic, writer = mixed_topic()
     channel = pika_client.connect().channel()
     channel.queue_declare(topic, durable=True, arguments={"x-queue-type": "stream"})

@@ -50,7 +50,6 @@ fn closed_site() -> Site {
     let mut site = Site { servers: Servers::new(1, &[]).with_redis().with_nats() };
     site.restart();
     site.as_owner("acl mode closed");
-    site.as_owner("cluster streams on");
     site.add_user("admin", "admin");
     site.ok("vhost add shop --user admin");
 

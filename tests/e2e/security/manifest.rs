@@ -71,17 +71,19 @@ fn an_exported_manifest_recreates_the_cluster_and_a_second_run_changes_nothing()
     assert!(!exported.contains("password") && !planned.contains(&password_of("shop")));
 
     // A new cluster would declare these queues differently, or not at all.
-    for line in ["cluster streams off", "quota set --vhost / max-queues=1"] {
-        first.as_owner(line);
-    }
+    applied(&first, "[[queue]]; name = 'old'; stream = false; arguments.x-queue-type = 'stream'", "");
+    first.as_owner("quota set --vhost / max-queues=1");
     let exported = first.as_owner("export");
-    assert_has(&exported, "stream = true");
+    assert_has(&exported, "stream = false");
 
     let second = empty();
     second.write("exported.toml", &exported);
     second.as_owner("apply exported.toml");
     assert_eq!(second.as_owner("export"), exported);
-    assert_no_changes(&second, "exported.toml");
+    let printed = second.as_owner("apply exported.toml");
+    assert!(printed.starts_with("no changes\n") && printed.lines().count() == 3, "{printed}");
+    assert_has(&printed, UNENFORCED);
+    assert_has(&printed, "was created as an ordinary queue");
 }
 
 #[test]

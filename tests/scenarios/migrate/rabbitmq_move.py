@@ -352,9 +352,6 @@ def a_stream_is_copied_and_returns_from_a_chosen_offset(site: Site) -> None:
     first = {"x-stream-offset": "first"}
     site.declare("streams", {"events": {"x-queue-type": "stream"}})
     site.old.publish("streams", "events", "abc")
-    site.flotilla.cli("cluster", "streams", "off")
-    assert "streams on" in site.flotilla.cli(*site.command("streams"), status=1, env=site.env)
-    site.flotilla.cli("cluster", "streams", "on")
     script = site.script("streams")
     for _ in range(2):
         script.run("cutover")

@@ -176,7 +176,6 @@ def assert_follower_agrees(cluster: Cluster, topic: str, offsets: list[int]) -> 
 @scenario
 def followers_serve_every_kind_of_log() -> None:
     cluster = Cluster()
-    cluster.cli("cluster", "streams", "on")
     for topic in ("trimmed", "transactions"):
         cluster.cli("topic", "create", topic, "--partitions=1")
     cluster.cli("topic", "create", "compacted", "--partitions=1", "--config=cleanup.policy=compact",

@@ -203,7 +203,7 @@ fn only_the_first_begin_enables_streams() {
     for (mut machine, is_first) in [(cluster(1), true), (begun(cluster(1)), false)] {
         let first = FirstLevel { level: 6, security: Vec::new(), streams: true, configs: Default::default() };
         machine.apply(At { index: 2, term: 1, leader_ts: 0 }, Command::Begin(Named(first)), &mut Out::default());
-        assert_eq!(machine.image().streams().streams_enabled(), is_first);
+        assert_eq!(machine.image().settings.sections.streams_enabled, is_first);
     }
 }
 

@@ -4,10 +4,7 @@
 //! metadata records which queues are streams. The node that receives a declaration decides whether it means a stream,
 //! before it sends the declaration to the controller.
 //!
-//! Invariant: the queue type `stream` creates a stream only while streams are enabled in the cluster, and never
-//! converts an existing queue.
-
-use std::sync::Arc;
+//! Invariant: the queue type `stream` creates a stream, and never converts an existing queue.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +24,8 @@ use crate::ids::{PartitionIndex, TopicId};
 /// The value of `x-queue-type` that declares a stream.
 const TYPE: &str = "stream";
 
-/// A cluster-wide setting: whether declaring a new queue with `x-queue-type: stream` creates a stream. If it is off,
-/// the declaration creates an ordinary queue, whose messages are removed when they are consumed.
+/// Replay only: the setting by which nodes of 0.5.0 and earlier decide whether the queue type `stream` creates a
+/// stream or an ordinary queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSwitch {
     pub enabled: bool,
@@ -76,8 +73,8 @@ impl Queue {
         self.spec.stream.is_some()
     }
 
-    /// Whether this queue was declared with `x-queue-type: stream` while streams were disabled in the cluster. It
-    /// behaves as an ordinary queue, so consuming removes its messages.
+    /// Whether this is an ordinary queue that has the type `stream`, as releases up to 0.5.0 could create. Consuming
+    /// removes its messages.
     pub fn is_stream_in_name_only(&self) -> bool {
         !self.is_stream() && self.spec.arguments.queue_type.as_deref() == Some(TYPE)
     }
@@ -106,10 +103,6 @@ impl Image {
 }
 
 impl StreamCatalog<'_> {
-    pub fn streams_enabled(self) -> bool {
-        self.image.settings.sections.streams_enabled
-    }
-
     /// Whether a queue declaration has the type `stream`, from `x-queue-type` or from the virtual host's default type.
     pub fn has_stream_type(self, vhost: &str, spec: &QueueSpec) -> bool {
         let typed = self.image.topology.vhost(vhost).map(|known| known.metadata.typed(spec.clone()));
@@ -132,9 +125,7 @@ impl StreamCatalog<'_> {
                 let origin = Origin::Amqp;
                 Ok(TopologyChange::DeclareStream(NewStream { queue, declared, origin, may_take_topic: true }))
             }
-            TopologyChange::SetPolicyAs(_, _, ref definition) | TopologyChange::PutPolicy(_, _, ref definition)
-                if self.streams_enabled() =>
-            {
+            TopologyChange::SetPolicyAs(_, _, ref definition) | TopologyChange::PutPolicy(_, _, ref definition) => {
                 check_age(definition, "max-age").map(|()| change)
             }
             other => Ok(other),
@@ -143,14 +134,8 @@ impl StreamCatalog<'_> {
 
     fn means_stream(self, vhost: &str, new: &NewQueue) -> bool {
         let known = self.image.topology.vhost(vhost).and_then(|known| known.queue(&new.name));
-        known.map_or(self.streams_enabled(), |known| known.is_stream()) && self.has_stream_type(vhost, &new.spec)
+        known.is_none_or(|known| known.is_stream()) && self.has_stream_type(vhost, &new.spec)
     }
-}
-
-/// Enables or disables the creation of streams, and returns whether the setting changed.
-pub(in crate::controller) fn switch_streams(image: &mut Image, switch: StreamSwitch) -> bool {
-    let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
-    std::mem::replace(&mut sections.streams_enabled, switch.enabled) != switch.enabled
 }
 
 pub(super) fn declare_stream(

@@ -144,12 +144,7 @@ async fn plan(handles: &NodeHandles, caller: &Caller, document: Document) -> Res
         }
         match wanted {
             Ok(Wanted::Declaration(wanted)) => match draft.declare(wanted) {
-                Ok(Some(command)) => {
-                    if draft.is_stream_in_name_only(&command) {
-                        report.note_ordinary(label.clone());
-                    }
-                    steps.push(Step { label, command });
-                }
+                Ok(Some(command)) => steps.push(Step { label, command }),
                 Ok(None) => report.count_taken(label.kind),
                 Err(error) => report.leave_out(label, error),
             },

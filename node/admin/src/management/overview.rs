@@ -19,11 +19,7 @@ use super::{ApiError, node_name};
 const FEATURE_FLAGS: [(&str, &str); 3] = [
     ("detailed_queues_endpoint", "GET /api/queues/detailed lists all queues."),
     ("quorum_queue", "Every queue is replicated by Raft."),
-    (
-        "stream_queue",
-        "NServiceBus does not start without this flag. While streams are disabled, a queue declared as a stream \
-         is an ordinary queue.",
-    ),
+    ("stream_queue", "The queue type stream creates a stream."),
 ];
 /// Some clients want a version of Erlang.
 const NO_ERLANG: &str = "none";

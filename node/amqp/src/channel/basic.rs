@@ -102,13 +102,11 @@ impl Channel {
         let (events, inbox) = mpsc::channel(EVENTS);
         let queues = &self.session.handles().queues;
         queues.topology().warn_unless_stream(&queue);
-        if consume.arguments.get(streams::OFFSET).is_some() {
-            queues.topology().warn_of_offset(&queue);
-        }
         let subscribed = if queue.is_stream() {
             let reader = self.following(&queue, &consume.arguments, consume.no_ack, spec.credit)?;
             queues.delivery().streams().subscribe(&queue, reader, events).await
         } else {
+            streams::reject_stream_arguments(&queue, &consume.arguments)?;
             queues.delivery().queues().consume(&queue, spec, events).await
         };
         let subscription = Arc::new(subscribed.map_err(|error| unanswered(&queue, error))?);

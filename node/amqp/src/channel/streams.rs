@@ -46,6 +46,22 @@ impl Channel {
     }
 }
 
+/// Rejects a consumer of an ordinary queue that has an argument for streams. Such a consumer expects to read a copy of
+/// each message, but would take the messages away from the other consumers.
+pub(super) fn reject_stream_arguments(queue: &Queue, arguments: &Table) -> Result<()> {
+    let names = [OFFSET, "x-stream-filter", "x-stream-match-unfiltered"];
+    let Some(name) = names.into_iter().find(|&name| arguments.get(name).is_some()) else { return Ok(()) };
+
+    let queue_type = if queue.spec.arguments.queue_type.as_deref() == Some("quorum") { "quorum" } else { "classic" };
+    let remedy = if queue.is_stream_in_name_only() {
+        "it was created as an ordinary queue; remove the argument, or delete the queue and declare it again"
+    } else {
+        "remove the argument, or declare a stream with x-queue-type=stream"
+    };
+    let queue = format!("queue '{}' in vhost '{}' of queue type rabbit_{queue_type}_queue", queue.name, queue.vhost);
+    Err(failure!(PreconditionFailed, "invalid arg '{name}' for {queue}: {remedy}"))
+}
+
 fn start(value: &ArgValue, now_ms: i64) -> Result<SubscriptionStart> {
     Ok(match (value, value.as_text()) {
         (_, Some("first")) => SubscriptionStart::Offset(0),

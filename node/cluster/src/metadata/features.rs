@@ -97,11 +97,7 @@ impl Metadata {
     /// Sets a new cluster's format version (`storage.version`) to `level`, which all its initial nodes support. The
     /// same controller command stores the initial users, security settings and configs.
     pub(crate) async fn begin(&self, level: i16) -> Result<(), MetadataChangeError> {
-        // Only a cluster that is bootstrapped with `cluster.initial_credentials` starts with RabbitMQ-style streams
-        // enabled. In other clusters, declaring a queue with `x-queue-type: stream` creates an ordinary queue by
-        // default.
-        let streams = !self.access.settings().initial_credentials.is_empty();
-        let first = FirstLevel { level, security: self.first_security(level), streams, configs: first_configs(level) };
+        let first = FirstLevel { level, security: self.first_security(level), streams: false, configs: first_configs(level) };
         for result in outcome::each(self.control(Permit::node(Command::Begin(Named(first)))).await?.outcome)? {
             result?;
         }

@@ -8,8 +8,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, bail};
 use model::limits::REPLICAS_PER_NODE_MAX;
-use node_queues::Streams;
-use node_tools::{api, credentials, dev};
+use node_tools::{credentials, dev};
 use tempfile::TempDir;
 use tokio::process::{Child, ChildStdin, Command};
 
@@ -54,7 +53,6 @@ impl TemporaryNode {
             ready = Box::pin(dev::wait_for_node(&admin)) => ready?,
             _ = process.wait() => bail!("the temporary node did not start:\n{}", dev::log_tail(&log_path)),
         }
-        api::switch_streams(&admin, &Streams { enabled: true }).await?;
         Ok(Self { admin, kafka, nats, _process: process, _pipe: pipe, _home: home })
     }
 }

@@ -33,10 +33,6 @@ pub async fn import(admin: &str, definitions: &Value) -> anyhow::Result<()> {
     drop_existing(&mut definitions, &existing.json()?);
 
     let planned = preview(admin, &definitions).await?;
-    ensure!(
-        rows(&planned["not_streams"]).is_empty(),
-        "nothing was imported, because streams would become ordinary queues: run `flotilla cluster streams on`"
-    );
     check(&planned).context("nothing was imported")?;
 
     let report = send(api::import_definitions(admin, &definitions)).await?;

@@ -16,16 +16,16 @@
 //! - `policies` sets and lists policies, and computes the effective arguments of a queue.
 //! - `exclusive` deletes the exclusive queues that a failed or restarted node has left behind.
 //! - `streams` declares Redis and JetStream streams for imports and restores.
-//! - `switch` holds the cluster setting that enables RabbitMQ streams.
+//! - `kind` tells queues from streams, and warns of ordinary queues that have the type `stream`.
 //! - `report` presents the topology to the HTTP API. `values` converts arguments to and from JSON, and `arguments`
 //!   parses the arguments that an operator types.
 mod arguments;
 mod draft;
 mod exclusive;
+mod kind;
 mod policies;
 mod report;
 mod streams;
-mod switch;
 mod values;
 
 use std::sync::Arc;
@@ -50,13 +50,13 @@ use super::{ConsumeError, QueueCounts};
 pub use arguments::{ArgumentError, ArgumentsOf};
 pub use draft::await_first_leader;
 pub use draft::{Declaration, Draft};
+pub use kind::{QueueKind, STREAM_IN_NAME_ONLY};
 pub use policies::{PolicyDeclaration, PolicyReport};
 pub use report::{
     BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, QueueDeclaration, QueueReport, QueueReports,
     VhostReport,
 };
 pub use streams::StreamDeclaration;
-pub use switch::{QueueKind, STREAM_IN_NAME_ONLY, Streams};
 pub use values::{Scalar, Values};
 
 /// The number of queues that are deleted concurrently when their virtual host is deleted.
@@ -113,8 +113,7 @@ fn default_vhost() -> String {
 pub struct QueueTopology {
     cluster: Cluster,
     delivery: Delivery,
-    /// Limits how often the node warns that a client expects a RabbitMQ stream but uses an ordinary queue, for example
-    /// by setting `x-stream-offset`.
+    /// Limits how often the node warns that a client expects a RabbitMQ stream but uses an ordinary queue.
     mistaken_streams: Arc<LogLimit>,
 }
 
@@ -189,10 +188,10 @@ impl QueueTopology {
         let topic = random_topic_id();
         let name = if server_named { format!("{GENERATED}{topic}") } else { name.to_owned() };
 
-        // A declaration with `x-queue-type: stream` creates a stream only if an operator has enabled streams, and
-        // otherwise an ordinary queue. The choice is permanent, so refresh this node's copy of that setting first.
+        // The type `stream` creates a stream, unless an ordinary queue has the name. The choice is permanent, so refresh
+        // this node's metadata first: it may lack such a queue, or still have one that was deleted.
         let may_be_stream = self.cluster.image().streams().has_stream_type(vhost, &spec);
-        if may_be_stream && self.queue(vhost, &name).is_none() {
+        if may_be_stream && self.queue(vhost, &name).is_none_or(|known| !known.is_stream()) {
             self.cluster.access().authorize(caller, Configure, Resource::queue(vhost, &name))?;
             if !self.cluster.check_image().await {
                 return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()));

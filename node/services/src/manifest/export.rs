@@ -80,8 +80,8 @@ fn state_queue_type(image: &Image, fields: &mut EntryFields) {
     if declared.filter(|declared| *declared != "undefined").unwrap_or(default_type(vhost, queue)) != actual {
         fields.entry("arguments".to_owned()).or_default()[TYPE] = json!(actual);
     }
-    if actual == "stream" && queue.is_stream() != image.streams().streams_enabled() {
-        fields.insert("stream".to_owned(), json!(queue.is_stream()));
+    if queue.is_stream_in_name_only() {
+        fields.insert("stream".to_owned(), json!(false));
     }
     // An earlier release may have stored an invalid value, which has no effect.
     if queue.spec.ordered_by().is_none() {
@@ -95,9 +95,9 @@ fn default_type<'a>(vhost: &'a Vhost, queue: &Queue) -> &'a str {
     vhost.metadata.default_queue_type.as_deref().filter(|_| takes_default).unwrap_or("classic")
 }
 
-/// A policy's `max-age` is validated only while RabbitMQ streams are enabled.
+/// An earlier release may have stored a policy's `max-age` without validating it.
 fn has_invalid_age(image: &Image, fields: &EntryFields) -> bool {
     let policy = vhost_of(image, fields).and_then(|vhost| vhost.policies.get(name_of(fields)));
     let age = policy.and_then(|policy| policy.as_declared().remove("max-age"));
-    image.streams().streams_enabled() && age.is_some_and(|age| age_ms("max-age", &age).is_err())
+    age.is_some_and(|age| age_ms("max-age", &age).is_err())
 }

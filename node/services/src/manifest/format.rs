@@ -45,7 +45,7 @@ impl EntryKind {
     /// All keys, in the order of an exported file.
     pub fn keys(self) -> impl Iterator<Item = &'static str> {
         let own = match self {
-            Self::Cluster => "streams configs",
+            Self::Cluster => "configs",
             Self::Vhost => "description tags default_queue_type",
             Self::Topic => "partitions replicas configs",
             Self::Quota => "limits",

@@ -4,12 +4,11 @@ use model::PartitionIndex;
 use model::config;
 use model::controller::image::Configs;
 use model::controller::internal::is_internal;
-use model::controller::topology::{Queue, STREAM_CONFIGS, StreamSwitch};
+use model::controller::topology::{Queue, STREAM_CONFIGS};
 use model::controller::{
     Command, ConfigOp, ConfigResource, CreatePartitions, CreateTopics, CreatedTopic, Image, IncrementalChange,
     MorePartitions, NewTopic, OpKind, Topic, desired,
 };
-use model::named::Named;
 use node_base::config::units::{Unit, kafka_setting};
 use node_cluster::access::Permit;
 use node_cluster::{random_topic_id, two_replicas_warning, unknown_setting};
@@ -26,8 +25,7 @@ use crate::handles::NodeHandles;
 pub fn describe(image: &Image, inventory: &mut Inventory) {
     let mut configs = image.settings.cluster.clone();
     configs.retain(|key, _| config::broker_key(key).is_some_and(|key| !key.is_sensitive()));
-    inventory
-        .add(EntryKind::Cluster, json!({ "streams": image.streams().streams_enabled(), "configs": shown(&configs) }));
+    inventory.add(EntryKind::Cluster, json!({ "configs": shown(&configs) }));
 
     for topic in image.visible_topics().filter(|topic| !topic.is_internal() && owner(image, topic).is_none()) {
         let CreatedTopic { name, partitions, replication, .. } = CreatedTopic::from(&**topic);
@@ -78,10 +76,6 @@ fn shown(configs: &Configs) -> Configs {
 }
 
 pub fn plan_cluster(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Rejection> {
-    let enabled: bool = entry.required("streams")?;
-    if enabled != planner.original.streams().streams_enabled() {
-        planner.add_step(entry, Command::SwitchStreams(Named(StreamSwitch { enabled })))?;
-    }
     let change = try_configs(planner, entry, "configs", ConfigResource::Cluster)?;
     planner.plan.configs.extend(change);
     Ok(())

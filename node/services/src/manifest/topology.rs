@@ -2,12 +2,11 @@
 
 use std::cmp::Reverse;
 
+use model::controller::Image;
 use model::controller::topology::{
-    AppliesTo, LogKind, Policy, Queue, RESERVED, SUBJECTS_EXCHANGE, StreamSwitch, Vhost, VhostMetadata,
+    AppliesTo, LogKind, Policy, Queue, RESERVED, SUBJECTS_EXCHANGE, Vhost, VhostMetadata,
 };
-use model::controller::{Command, Image};
 use model::exchange::{ArgValue, Args, Destination};
-use model::named::Named;
 use node_queues::{
     ArgumentsOf, BindingReport, Declaration, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration,
     STREAM_IN_NAME_ONLY, Scalar, Values,
@@ -129,7 +128,9 @@ pub async fn plan_queue(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<
         arguments: read_arguments(entry, ArgumentsOf::Queue)?,
     };
     let is_stream: Option<bool> = entry.explicit("stream")?;
-    declare_queue(planner, entry, queue, is_stream)?;
+    let declaration =
+        if is_stream == Some(false) { Declaration::OrdinaryQueue(queue) } else { Declaration::Queue(queue) };
+    planner.declare(entry, declaration)?;
 
     if let Some(queue) = planner.draft.image().topology.vhost(&vhost).and_then(|vhost| vhost.queue(&name)) {
         if !is_amqp(queue) {
@@ -151,25 +152,6 @@ pub async fn plan_queue(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<
         }
     }
     plan_log_configs(planner, entry, &name).await
-}
-
-/// `is_stream` overrides the cluster's setting for RabbitMQ streams. Only the draft is switched: the setting selects
-/// the command that is proposed, and the controller does not read it.
-fn declare_queue(
-    planner: &mut Planner<'_>,
-    entry: &Entry<'_>,
-    queue: QueueDeclaration,
-    is_stream: Option<bool>,
-) -> Result<(), Rejection> {
-    let enabled = planner.draft.image().streams().streams_enabled();
-    if is_stream != Some(!enabled) {
-        return planner.declare(entry, Declaration::Queue(queue));
-    }
-    let switch = |enabled: bool| Command::SwitchStreams(Named(StreamSwitch { enabled }));
-    planner.try_command(switch(!enabled))?;
-    let declared = planner.declare(entry, Declaration::Queue(queue));
-    planner.try_command(switch(enabled))?;
-    declared
 }
 
 pub fn read_binding(entry: &Entry<'_>) -> Result<BindingReport, Rejection> {

@@ -74,7 +74,7 @@ pub(super) fn warnings(check: &mut RuleCheck<'_>, vhost_name: &str, name: &str, 
     let reason = misread.or_else(|| expressions::unanchored(check, vhost, pattern));
     warnings.extend(reason.map(|reason| expressions::warning("pattern", pattern, &reason)));
 
-    let without_effect = unused_keys(image, policy)
+    let without_effect = unused_keys(policy)
         .map(str::to_owned)
         .or_else(|| outranked(check, vhost_name, name, policy))
         .or_else(|| unaffected_match(check, vhost_name, vhost, policy));
@@ -83,13 +83,13 @@ pub(super) fn warnings(check: &mut RuleCheck<'_>, vhost_name: &str, name: &str, 
 }
 
 /// Keys of the definition that have no effect on the objects that `apply-to` selects.
-fn unused_keys(image: &Image, policy: &Policy) -> Option<&'static str> {
+fn unused_keys(policy: &Policy) -> Option<&'static str> {
     let skips_streams = !Target::Stream.is_taken_by(policy);
     if policy.alternate().is_some() && !policy.takes_exchanges() {
         Some("alternate-exchange applies only to exchanges: set apply-to to exchanges or all")
     } else if policy.applies_to == AppliesTo::Exchanges && Target::ClassicQueue.has_key_in(policy) {
         Some("alternate-exchange is the only key that applies to exchanges: set apply-to to queues or all")
-    } else if policy.applies_to == AppliesTo::Streams && skips_streams && image.streams().streams_enabled() {
+    } else if policy.applies_to == AppliesTo::Streams && skips_streams {
         Some("a policy with a key for queues applies to no stream: use only max-age and max-length-bytes")
     } else if has_max_age(policy) && skips_streams {
         Some("max-age applies only to streams, in a policy without keys for queues: for a queue, use message-ttl")

@@ -31,7 +31,7 @@ use node_groups::{Rebalanced, ShownGroup, TransactionReport};
 use node_queues::{
     BindingReport, EntryPage, ExchangeDeclaration, ExchangeReport, MessageReport, PolicyDeclaration, PolicyReport,
     QueueChange, QueueDeclaration, QueueReport, QueueRestorePlan, QueueRestoreRequest, Redriven, RestorePlan,
-    RestoreRequest, Streams, Trimmed, VhostReport,
+    RestoreRequest, Trimmed, VhostReport,
 };
 use node_services::manifest::{ApplyReport, ApplyRequest, ManifestExport};
 use node_services::migrations::{Migration, MigrationList, MigrationRequest, ProgressRequest, StepResult};
@@ -70,8 +70,6 @@ routes! {
 
     cluster() GET "/v1/cluster" => Cluster;
     recover_cluster() POST "/v1/cluster/recover" with RecoveryRequest => RecoveryReport;
-    streams() GET "/v1/cluster/streams" => Streams;
-    switch_streams() POST "/v1/cluster/streams" with Streams => Streams;
     configs() GET "/v1/configs" => Vec<Setting>;
     change_configs() POST "/v1/configs" with SettingsChange => Vec<SettingChanged>;
     config_changes() GET "/v1/configs/changes" => Vec<SettingChanged>;

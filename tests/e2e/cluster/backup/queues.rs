@@ -100,7 +100,6 @@ fn a_limit_that_would_delete_restored_messages_needs_a_choice() {
 fn a_restored_cluster_keeps_what_the_limits_of_queues_and_streams_would_delete() {
     let _room = together();
     let source = started(Servers::new(1, &[]));
-    ok(&source, "cluster streams on", "");
     ok(&source, "queue declare dropping -a x-message-ttl=600000", "");
     ok(&source, "queue declare passing -a x-message-ttl=600000 -a x-dead-letter-exchange=amq.fanout", "");
     ok(&source, "queue declare unbound -a x-message-ttl=600000 -a x-dead-letter-exchange=amq.direct", "");

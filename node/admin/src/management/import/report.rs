@@ -7,7 +7,6 @@ use std::fmt::{self, Display};
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use node_queues::STREAM_IN_NAME_ONLY;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
@@ -112,9 +111,6 @@ pub struct Report {
     /// Queues without a type that get a policy's `delivery-limit`, which they did not have in RabbitMQ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub delivery_limited: Vec<Label>,
-    /// New queues of the type `stream` that are ordinary queues, since the cluster's switch is off.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub not_streams: Vec<LeftOut>,
 }
 
 impl Report {
@@ -147,12 +143,6 @@ impl Report {
         }
     }
 
-    pub fn note_ordinary(&mut self, label: Label) {
-        if self.not_streams.len() < LISTED_MAX {
-            self.not_streams.push(LeftOut { label, reason: STREAM_IN_NAME_ONLY.to_owned() });
-        }
-    }
-
     /// rabbitmqadmin shows no report, and refers its user to the server's log.
     pub fn log(&self) {
         for row in self.left_out.iter().take(SPELLED_OUT_MAX) {
@@ -165,9 +155,6 @@ impl Report {
                 "a policy's delivery limit applies to this queue because the queue has no type; the limit does \
                  not apply to queues declared as classic"
             );
-        }
-        if let Some(first) = self.not_streams.first() {
-            tracing::warn!(queues = self.not_streams.len(), first = first.label.name, "{STREAM_IN_NAME_ONLY}");
         }
         let made: usize = self.made.values().sum();
         let found = self.taken.values().sum::<usize>() - made;
@@ -200,8 +187,7 @@ impl IntoResponse for Report {
             let rows: Vec<String> = self.left_out.iter().take(SPELLED_OUT_MAX).map(LeftOut::to_string).collect();
             return self.failed(StatusCode::BAD_REQUEST, "bad_request", rows.join("\n"));
         }
-        let has_notes = !self.delivery_limited.is_empty() || !self.not_streams.is_empty();
-        if self.left_out.is_empty() && !has_notes && self.state == Stage::Done {
+        if self.left_out.is_empty() && self.delivery_limited.is_empty() && self.state == Stage::Done {
             return StatusCode::NO_CONTENT.into_response();
         }
         Json(self).into_response()

@@ -159,7 +159,7 @@ impl NewQueue {
     pub async fn plan(options: &Options, saved: &Saved, old: &Queue) -> anyhow::Result<Self> {
         let mut queue = QueueDeclaration::of(old);
         queue.name = options.new_name.as_ref().unwrap_or(&old.name).clone();
-        // In a cluster with streams, this type would make a stream.
+        // This type would make a stream.
         if old.is_stream_in_name_only() {
             queue.arguments.remove("x-queue-type");
         }

@@ -41,6 +41,8 @@ pub enum Declaration {
     },
     Policy(PolicyDeclaration),
     Queue(QueueDeclaration),
+    /// An ordinary queue even if its type is `stream`, by which a manifest recreates a stream in name only.
+    OrdinaryQueue(QueueDeclaration),
     Stream(StreamDeclaration),
     Exchange(ExchangeDeclaration),
     /// The exchange `amq.nats`, which receives the messages published to NATS subjects. The string is the name of its
@@ -85,6 +87,7 @@ impl Draft {
     /// # Errors
     /// The controller would reject the command.
     pub fn declare(&mut self, wanted: Declaration) -> Result<Option<TopologyCommand>, TopologyError> {
+        let is_ordinary = matches!(wanted, Declaration::OrdinaryQueue(_));
         let (change, vhost) = match wanted {
             Declaration::Vhost { name, metadata } => {
                 (metadata.map_or(TopologyChange::AddVhost, TopologyChange::AddVhostAs), name)
@@ -92,7 +95,7 @@ impl Draft {
             Declaration::Policy(one) => {
                 (TopologyChange::SetPolicy { policy: one.policy()?, name: one.name }, one.vhost)
             }
-            Declaration::Queue(one) => (one.change()?, one.vhost),
+            Declaration::Queue(one) | Declaration::OrdinaryQueue(one) => (one.change()?, one.vhost),
             Declaration::Stream(one) => match one.change(&self.image)? {
                 Some(change) => (change, one.vhost),
                 None => return Ok(None),
@@ -114,16 +117,9 @@ impl Draft {
             known.check_same_order(&new.spec)?;
         }
 
-        let change = self.image.streams().with_streams(&vhost, change)?;
+        let change = if is_ordinary { change } else { self.image.streams().with_streams(&vhost, change)? };
         let command = TopologyCommand { vhost, change };
         Ok(self.image.try_topology(command.clone(), &self.terms)?.then_some(command))
-    }
-
-    /// Returns whether `command` declares a queue with the type `stream` that becomes an ordinary queue, which happens
-    /// while RabbitMQ streams are disabled in the cluster.
-    pub fn is_stream_in_name_only(&self, command: &TopologyCommand) -> bool {
-        let queue = |new: &NewQueue| self.image.topology.vhost(&command.vhost)?.queue(&new.name).cloned();
-        command.change.new_queue().and_then(queue).is_some_and(|queue| queue.is_stream_in_name_only())
     }
 
     /// Returns the queues without `x-queue-type` to which the simulated policy changes would add a `delivery-limit`,
