@@ -28,8 +28,8 @@ pub struct Sections {
     /// depend on it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub founded_at: Option<i16>,
-    /// The RabbitMQ policies whose `delivery-limit` does not apply to classic queues, as pairs of virtual host and
-    /// policy name.
+    /// The RabbitMQ policies whose `delivery-limit` a node of 0.5.0 does not apply to classic queues, as pairs of
+    /// virtual host and policy name.
     #[serde(default, skip_serializing_if = "is_default")]
     pub policies_sparing_classic: BTreeSet<(String, String)>,
     #[serde(default, skip_serializing_if = "is_default")]

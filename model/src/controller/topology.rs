@@ -128,9 +128,8 @@ pub enum TopologyChange {
     /// Creates a virtual host if it is missing, and sets its description, tags and default queue type. Requires storage
     /// level 3 (`storage.version`).
     AddVhostAs(VhostMetadata),
-    /// Creates or replaces a policy whose `delivery-limit` does not apply to classic queues, as in RabbitMQ. An
-    /// unchanged older policy that does limit classic queues continues to do so. Requires storage level 4
-    /// (`storage.version`).
+    /// Creates or replaces a policy, and records a new or changed one in `Sections::policies_sparing_classic`. Requires
+    /// storage level 4 (`storage.version`).
     SetPolicySparingClassic(String, Policy, Args),
     /// Creates a queue unless it exists. A new queue normally adopts a Kafka topic of the same name, with its messages;
     /// this variant is rejected instead. Requires storage level 4 (`storage.version`).
@@ -147,8 +146,8 @@ pub enum TopologyChange {
     /// Creates the hidden topic that stores all keys and values of Redis commands such as SET, or changes its limits.
     /// The cluster has one such topic, outside all virtual hosts. Requires storage level 5 (`storage.version`).
     PutStrings(Named<PutStrings>),
-    /// Creates or replaces a RabbitMQ policy. This variant allows 5,000 policies per virtual host instead of 100, and
-    /// exempts classic queues from a new `delivery-limit`. Requires storage level 6 (`storage.version`).
+    /// Creates or replaces a RabbitMQ policy. This variant allows 5,000 policies per virtual host instead of 100.
+    /// Requires storage level 6 (`storage.version`).
     PutPolicy(String, Policy, Args),
 }
 

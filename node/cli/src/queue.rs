@@ -406,6 +406,7 @@ async fn describe(at: At<'_>, name: &str) -> anyhow::Result<()> {
         if queue.kind == QueueKind::StreamInNameOnly {
             fields.push(("note", STREAM_IN_NAME_ONLY.to_owned()));
         }
+        fields.extend(queue.details.delivery_limit_note.clone().map(|text| ("note", text)));
 
         let head = pairs(&fields) + &cursor_table;
         if bindings.is_empty() && !cursor_table.is_empty() {

@@ -37,9 +37,9 @@ use crate::{MISSING_QUEUE_TIMEOUT, PublishOptions};
 /// The delays before retrying after consecutive failures to route or send dead letters.
 pub(crate) const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(5), Duration::from_millis(200));
 /// The maximum number of dead messages that one round routes, and of dead letters that it sends to each target.
-const ROUND_MAX: usize = 256;
+pub(crate) const ROUND_MAX: usize = 256;
 /// The approximate limit on the bytes of dead messages that are read from the log at once.
-const ROUND_BYTES: usize = 4 << 20;
+pub(crate) const ROUND_BYTES: usize = 4 << 20;
 
 /// The result of one pass over a cursor's dead messages.
 #[derive(Default)]
@@ -73,6 +73,12 @@ pub(crate) trait Outbox {
     /// means that routing must be retried later.
     fn targets(&mut self, batch: &Bytes, offset: i64) -> impl Future<Output = Option<Vec<CursorId>>> + Send;
 
+    /// Saves the messages that must not be dropped with their dead letters to `target`, which has been deleted. `None`
+    /// means that the step must be retried later.
+    fn rescue(&self, _target: CursorId) -> impl Future<Output = Option<()>> + Send {
+        std::future::ready(Some(()))
+    }
+
     /// Encodes the dead message at `offset` as a record batch for the log `target`. Returns `None` if the message
     /// cannot be decoded or encoded.
     fn dead_letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)>;
@@ -85,6 +91,10 @@ pub(crate) async fn round(log: &ServedLog, mut outbox: impl Outbox + Send + Sync
 
     for target in outbox.set(|set| Vec::from_iter(set.targets())).unwrap_or_default() {
         if is_gone(log, outbox.number(), target).await {
+            if outbox.rescue(target).await.is_none() {
+                round.failed = true;
+                continue;
+            }
             let letters = outbox.set(|set| set.sendings(target).count()).unwrap_or(0);
             if letters > 0 {
                 tracing::warn!(

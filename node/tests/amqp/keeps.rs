@@ -14,7 +14,7 @@ use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
 use crate::amqp::frames::{Frames, listening, rules, short, start};
-use crate::amqp::management::{GUEST, import, raw};
+use crate::amqp::management::{GUEST, import, names, raw};
 use crate::amqp::policies::has;
 use crate::support::node::{Node, start_three_with, until};
 
@@ -273,29 +273,89 @@ async fn a_queue_whose_cursor_is_full_rejects_timed_messages_and_is_drained() {
 }
 
 #[tokio::test]
-async fn the_delivery_limit_of_a_policy_spares_classic_queues_and_an_import_names_untyped_ones() {
+async fn the_delivery_limit_of_a_policy_discards_no_message_of_a_classic_or_untyped_queue() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
-    client.declare("classic", rules(&[("x-queue-type", Value::text("classic"))])).await;
-    client
-        .declare("untyped", rules(&[("x-queue-type", Value::text("undefined")), ("x-consumer-timeout", Value::I32(0))]))
-        .await;
+    let [exchange, key] = buries_in("graves");
+    let queues = [
+        ("classic", rules(&[("x-queue-type", Value::text("classic")), exchange, key]), 1),
+        ("untyped", rules(&[("x-queue-type", Value::text("undefined")), ("x-consumer-timeout", Value::I32(0))]), 1),
+        ("no-exchange", rules(&[("x-dead-letter-exchange", Value::text("absent"))]), 1),
+        ("no-route", rules(&[("x-dead-letter-exchange", Value::text("amq.direct"))]), 1),
+        ("circle", rules(&buries_in("circle")), 1),
+        ("own", rules(&[("x-delivery-limit", Value::I32(0))]), 0),
+        ("quorum", rules(&[("x-queue-type", Value::text("quorum"))]), 0),
+    ];
+    client.declare("graves", Table::default()).await;
+    for (name, arguments, _) in &queues {
+        client.declare(name, arguments.clone()).await;
+    }
 
     let policy = json!({ "vhost": "/", "name": "limit", "pattern": ".", "definition": { "delivery-limit": 0 } });
     let (status, _, report) =
         raw(&node, "POST /api/definitions", GUEST, &json!({ "policies": [policy] }).to_string()).await;
-    assert_eq!(
-        (status, &report["delivery_limited"]),
-        (200, &json!([{ "kind": "queue", "name": "untyped", "vhost": "/" }]))
-    );
+    assert_eq!(status, 200);
+    assert_eq!(names(&report["delivery_limited"]), ["circle", "no-exchange", "no-route"]);
     assert_eq!(import(&node, &json!({ "policies": [policy] })).await.0, 204, "nothing changes");
 
-    for (name, left) in [("classic", 1), ("untyped", 0)] {
+    for (name, _, left) in queues {
         client.publish_to(name, b"job").await;
         let delivery_tag = get(&mut client, name).await;
         client.send(1, basic::Reject { delivery_tag, requeue: true }).await;
         assert_eq!(count(&mut client, name).await, left, "{name}");
     }
+    assert_eq!(count(&mut client, "graves").await, 0);
+}
+
+/// An untyped queue `jobs` that dead-letters to `graves`, under a policy that allows no failure.
+async fn limited_by_policy(node: &Node) -> Frames {
+    let mut client = Frames::channel(node).await;
+    let policy = json!({ "vhost": "/", "name": "limit", "pattern": "^jobs$", "definition": { "delivery-limit": 0 } });
+    assert_eq!(import(node, &json!({ "policies": [policy] })).await.0, 204);
+    client.declare("jobs", rules(&buries_in("graves"))).await;
+    client
+}
+
+/// Gets the first message of `jobs`, and requeues it as failed.
+async fn fail(client: &mut Frames, body: &[u8]) {
+    client.send(1, basic::Get { queue: short("jobs"), ..Default::default() }).await;
+    let (Method::Basic(basic::Method::GetOk(ok)), content) = client.content(1).await else { panic!("no get-ok") };
+    assert_eq!(&content.body[..], body);
+    client.send(1, basic::Reject { delivery_tag: ok.delivery_tag, requeue: true }).await;
+}
+
+#[tokio::test]
+async fn a_message_over_the_limit_of_a_policy_keeps_its_position_until_a_queue_receives_it() {
+    let node = start().await;
+    let mut client = limited_by_policy(&node).await;
+    client.publish_to("jobs", b"first").await;
+    client.publish_to("jobs", b"second").await;
+    for _ in 0..3 {
+        fail(&mut client, b"first").await;
+        assert_eq!(count(&mut client, "jobs").await, 2);
+    }
+
+    client.declare("graves", Table::default()).await;
+    fail(&mut client, b"first").await;
+    has(&node, "graves", 1).await;
+    assert_eq!(count(&mut client, "jobs").await, 1);
+}
+
+#[tokio::test]
+async fn a_message_over_the_limit_of_a_policy_returns_if_its_target_is_deleted_first() {
+    let node = start().await;
+    let mut client = limited_by_policy(&node).await;
+    let full = rules(&[("x-max-length", Value::I32(1)), ("x-overflow", Value::text("reject-publish"))]);
+    client.declare("graves", full).await;
+    client.publish_to("graves", b"old").await;
+    has(&node, "graves", 1).await;
+
+    client.publish_to("jobs", b"job").await;
+    fail(&mut client, b"job").await;
+    assert_eq!(count(&mut client, "jobs").await, 0);
+    client.ask(1, queue::Delete { queue: short("graves"), ..Default::default() }).await;
+    has(&node, "jobs", 1).await;
+    fail(&mut client, b"job").await;
 }
 
 #[tokio::test]

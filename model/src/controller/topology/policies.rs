@@ -217,8 +217,9 @@ fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
 }
 
 impl Image {
-    /// Whether queues that were declared `classic` are exempt from this policy's delivery limit, as in RabbitMQ.
-    pub fn spares_classic(&self, vhost: &str, policy: &str) -> bool {
+    /// Whether a node of 0.5.0 exempts classic queues from this policy's delivery limit. This release exempts them from
+    /// every policy's limit, and only keeps the stored state the same.
+    pub(in crate::controller) fn spares_classic(&self, vhost: &str, policy: &str) -> bool {
         self.settings.sections.policies_sparing_classic.contains(&(vhost.to_owned(), policy.to_owned()))
     }
 }
@@ -254,8 +255,7 @@ pub(in crate::controller) fn set_policy(
     Ok(true)
 }
 
-/// Sets a policy whose `delivery-limit` does not apply to classic queues. An unchanged older policy that does limit
-/// classic queues continues to do so, so that importing the same definitions again does not lift the limit.
+/// Sets a policy, and records it for [`Image::spares_classic`] if it is new or changed.
 pub(in crate::controller) fn set_policy_sparing_classic(
     image: &mut Image,
     vhost: &str,

@@ -34,6 +34,12 @@ impl QueueSpec {
         Ok(Self { arguments: super::Arguments::parse(&args)?, declared: Some(args), ..Self::default() })
     }
 
+    /// Whether RabbitMQ would call the queue classic: it has that type, or none. A policy's `delivery-limit` never
+    /// discards a message of such a queue.
+    pub fn is_classic(&self) -> bool {
+        self.arguments.queue_type.as_deref().is_none_or(|queue_type| queue_type == "classic")
+    }
+
     /// The queue's highest message priority, to which higher ones are lowered. `None` if the queue ignores priorities.
     pub fn priority_max(&self) -> Option<u8> {
         if self.has_quorum_priorities() { Some(QUORUM_PRIORITY_MAX) } else { self.arguments.max_priority }

@@ -335,5 +335,6 @@ pub fn settings(report: &QueueReport) -> Html {
     for (owner, values) in given {
         all.extend(values.iter().map(|(name, value)| (name.clone(), argument(owner, name, value))));
     }
+    all.extend(report.details.delivery_limit_note.clone().map(|text| ("note".to_owned(), text)));
     card("Settings", fields(&all))
 }

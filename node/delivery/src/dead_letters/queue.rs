@@ -1,17 +1,21 @@
 //! Routes the dead letters of a queue through its dead-letter exchange, and records the cause in the `x-death` header.
+//!
+//! Invariant: a policy's delivery limit discards no message of a classic queue. The leader rejects such a message only
+//! if it has a route (`queue/leader/policy_limit.rs`). If the route or its target disappears afterward, the message is
+//! published again to its own queue. A new leader may repeat that publish.
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use model::GroupId;
 use model::controller::topology::Queue;
-use model::cursor::ackset::{AckSet, CursorId};
+use model::cursor::ackset::{AckSet, CursorId, Reason};
 use model::limits::DEAD_TARGETS_MAX;
 use node_base::message::{Content, Death};
 use node_cluster::access::Permit;
 use tokio::time::sleep;
 
-use super::{BACKOFF, Outbox};
+use super::{BACKOFF, Outbox, ROUND_BYTES};
 use crate::queue::gateway::QueueGateway;
 use crate::served_log::{CURSOR, ServedLog};
 use crate::{Message, PublishError, PublishOptions, Topology};
@@ -40,6 +44,9 @@ impl Outbox for QueueOutbox<'_> {
             self.is_current = self.topology.refresh().await;
             targets = self.is_current.then(|| self.route(batch, offset))?;
         }
+        if targets.is_empty() && self.must_keep(offset) {
+            Box::pin(self.put_back(batch, offset)).await;
+        }
 
         // The outbox stores a limited number of targets per message. The others get an ordinary publish, in two groups
         // because JetStream streams need a different encoding.
@@ -49,6 +56,27 @@ impl Outbox for QueueOutbox<'_> {
         self.publish(batch, offset, &with_subjects).await;
         self.publish(batch, offset, &others).await;
         Some(targets.iter().map(|target| CursorId { group: target.partition_group, queue: CURSOR }).collect())
+    }
+
+    async fn rescue(&self, target: CursorId) -> Option<()> {
+        let mut offsets = self.set(|set| Vec::from_iter(set.sendings(target).map(|sending| sending.offset)))?;
+        offsets.retain(|offset| self.must_keep(*offset));
+        offsets.sort_unstable();
+
+        let records = self.log.context.records();
+        let mut rest = offsets.as_slice();
+        while !rest.is_empty() {
+            let found = records.records_among(self.visible(), &self.log.local, rest, ROUND_BYTES).await.ok()?;
+            let read = rest.partition_point(|offset| *offset < found.upto);
+            if read == 0 {
+                return None;
+            }
+            for (offset, (_, batch)) in &found.batches {
+                Box::pin(self.put_back(batch, *offset)).await;
+            }
+            rest = &rest[read..];
+        }
+        Some(())
     }
 
     fn dead_letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)> {
@@ -85,12 +113,35 @@ impl QueueOutbox<'_> {
         self.topology.route_dead_letter(&self.log.queue, &self.log.rules(), &death, &content)
     }
 
-    /// Publishes a dead letter directly to targets that do not fit into the replicated outbox, retrying until each has
-    /// accepted it or is deleted. A new leader may publish the dead letter again. The message is encoded once, so
-    /// either all of `targets` or none must have subjects.
+    /// Whether the message is dead only because of a policy's delivery limit that must not discard it.
+    fn must_keep(&self, offset: i64) -> bool {
+        let spec = &self.log.queue.spec;
+        let Some(dead) = self.set(|set| set.exception(offset).dead).flatten() else { return false };
+        let own_max = spec.arguments.failures_max();
+        // A message that no consumer can read is rejected for the same reason, but without a failure.
+        let is_by_policy = dead.failures > 0 && (own_max == 0 || dead.failures < own_max);
+        spec.is_classic() && dead.reason == Reason::Failed && is_by_policy
+    }
+
+    /// Publishes a dead message, unchanged, to the end of its own queue.
+    async fn put_back(&self, batch: &Bytes, offset: i64) {
+        let Some((content, death)) = self.dead(batch, offset) else { return };
+        let Ok(batch) = content.to_batch(death.at_ms) else { return };
+        let options = PublishOptions { priority: content.properties.read().priority, ..PublishOptions::default() };
+        self.publish_batch(batch, options, std::slice::from_ref(&self.log.queue)).await;
+    }
+
+    /// Publishes a dead letter directly to targets that do not fit into the replicated outbox. A new leader may
+    /// publish the dead letter again. The message is encoded once, so either all of `targets` or none must have
+    /// subjects.
     async fn publish(&self, batch: &Bytes, offset: i64, targets: &[Arc<Queue>]) {
         let Some(first) = targets.first() else { return };
         let Some((batch, options)) = self.dead_letter(batch, offset, first.partition_group) else { return };
+        self.publish_batch(batch, options, targets).await;
+    }
+
+    /// Retries until each target has accepted the message or is deleted.
+    async fn publish_batch(&self, batch: Bytes, options: PublishOptions, targets: &[Arc<Queue>]) {
         let message = Message { batch, options, unconfirmed: true, allows_duplicate: true };
         let sent = targets.iter().map(async |target| {
             let publish = || self.gateway.publish_to(Permit::node(target.clone()), message.clone());

@@ -13,8 +13,8 @@
 //! A message enters the log through `append.rs`, outside the loop. After `offset_check.rs` has ruled out open and
 //! aborted transactions, `deliver.rs` offers the message to the consumers in `deliveries.rs`, and `push.rs` sends it to
 //! the chosen consumer's gateway. The acknowledgement arrives in `commands.rs`, and `pending.rs` commits all waiting
-//! settlements as one `CursorBatch` entry. The queue's rules are enforced by `length.rs`, `dead_letters.rs` and
-//! `auto_delete.rs`.
+//! settlements as one `CursorBatch` entry. The queue's rules are enforced by `length.rs`, `dead_letters.rs`,
+//! `policy_limit.rs` and `auto_delete.rs`.
 //!
 //! On failover (`role.rs`), the new leader reads the log's tail to recognize resent publishes (`recent_appends.rs`),
 //! and asks every live node which messages its consumers hold (`discovery.rs`). Unsettled messages that no consumer
@@ -34,6 +34,7 @@ mod look_ahead;
 mod offset_check;
 mod peek;
 mod pending;
+mod policy_limit;
 mod push;
 pub(crate) mod recent_appends;
 mod role;
@@ -66,6 +67,7 @@ use self::length::Counting;
 use self::look_ahead::LookAhead;
 use self::offset_check::OffsetCheck;
 use self::pending::{Decided, InFlight, PendingCommit};
+use self::policy_limit::{EXHAUSTED, LimitCheck};
 use self::push::Pushed;
 use self::recent_appends::RecentAppends;
 use self::timers::{GATEWAY_CHECK_INTERVAL, Timers};
@@ -133,6 +135,7 @@ struct Background {
     /// The state of reading message keys ahead of delivery. Only a queue that is ordered by key has this state.
     ahead: Option<LookAhead>,
     checked: OffsetCheck,
+    over_limit: LimitCheck,
     /// A `basic.get` that waits for a read of keys or for an offset check. Later commands wait behind the get, because
     /// one of them may remove its consumer.
     get: Option<Command>,
@@ -178,13 +181,19 @@ impl Leader {
             self.turn(now);
 
             let wake = self.next_wake(now);
-            let takes_commands = !self.has_waiting_get();
+            let takes_commands = !self.has_waiting_get() && !self.background.over_limit.delays_commands();
             tokio::select! {
                 biased;
                 changed = status.changed() => if changed.is_err() { break },
                 decided = pending::decided(&mut self.in_flight) => self.decided(decided),
                 Some(pushed) = self.background.pushes.next() => self.pushed(pushed),
                 round = dead_letters::ended(&mut self.background.dead_letters) => self.dead_letters_sent(round),
+                checked = self.background.over_limit.checked() => {
+                    let configures = self.in_flight.as_ref().is_some_and(InFlight::configures);
+                    let is_stored = self.log.cursor(|cursor| cursor.config().dead_letters) == Some(true);
+                    let has_outbox = is_stored && !configures && !self.pending.configures();
+                    checked.conclude(has_outbox, &mut self.pending, self.deliveries.dispatch());
+                }
                 recent = recent_appends::was_read(&mut self.background.recent) => self.log.queue_loop.remember(recent),
                 () = BodySizes::measured(&mut self.counting.sizes) => {}
                 read = look_ahead::was_read(&mut self.background.ahead) => {
@@ -254,6 +263,7 @@ impl Leader {
             self.look_ahead(now);
             self.end_if_unused();
             self.push();
+            self.background.over_limit.start(&self.log, &self.services.topology);
             self.send_dead_letters();
             self.forget_sources();
             self.publish_stats();
@@ -336,8 +346,12 @@ impl Leader {
             return;
         }
 
-        // The queue's policy may have changed since the cursor was opened.
+        // The queue's policy may have changed since the cursor was opened. A message that is rejected at a policy's
+        // delivery limit must reach the outbox first, because a config without dead letters would drop it.
+        let exhausts = |commit: &PendingCommit| !commit.is_empty() && commit.settles(|verdict| verdict == EXHAUSTED);
+        let needs_outbox = exhausts(&self.pending) || exhausts(&self.deferred);
         if self.is_open()
+            && !needs_outbox
             && let Some(config) = self.missing_config()
         {
             self.pending.open(config);

@@ -85,7 +85,7 @@ fn judge_definitions(report: &mut Report, definitions: &Value, tried: &Value) {
         }
     }
     for queue in rows(&tried["delivery_limited"]) {
-        let reason = "The queue has no type, so its policy's delivery limit applies in Flotilla, but not in RabbitMQ.";
+        let reason = "The queue has no type, so unlike in RabbitMQ it dead-letters at its policy's delivery limit.";
         report.changes("queue", label(queue), reason, "Narrow the pattern of the policy.");
     }
     for exchange in rows(&definitions["exchanges"]).iter().filter(|exchange| exchange["type"] == "x-delayed-message") {

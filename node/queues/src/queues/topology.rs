@@ -188,8 +188,8 @@ impl QueueTopology {
         let topic = random_topic_id();
         let name = if server_named { format!("{GENERATED}{topic}") } else { name.to_owned() };
 
-        // The type `stream` creates a stream, unless an ordinary queue has the name. The choice is permanent, so refresh
-        // this node's metadata first: it may lack such a queue, or still have one that was deleted.
+        // The type `stream` creates a stream, unless an ordinary queue has the name. The choice is permanent, so
+        // refresh this node's metadata first: it may lack such a queue, or still have one that was deleted.
         let may_be_stream = self.cluster.image().streams().has_stream_type(vhost, &spec);
         if may_be_stream && self.queue(vhost, &name).is_none_or(|known| !known.is_stream()) {
             self.cluster.access().authorize(caller, Configure, Resource::queue(vhost, &name))?;

@@ -77,7 +77,8 @@ pub(super) fn warnings(check: &mut RuleCheck<'_>, vhost_name: &str, name: &str, 
     let without_effect = unused_keys(policy)
         .map(str::to_owned)
         .or_else(|| outranked(check, vhost_name, name, policy))
-        .or_else(|| unaffected_match(check, vhost_name, vhost, policy));
+        .or_else(|| unaffected_match(check, vhost_name, vhost, policy))
+        .or_else(|| unlimited_match(check, vhost, policy));
     warnings.extend(without_effect);
     warnings
 }
@@ -166,4 +167,25 @@ fn unaffected_match(check: &mut RuleCheck<'_>, vhost_name: &str, vhost: &Vhost, 
         }
     };
     Some(format!("the pattern matches \"{name}\", but the policy has no effect on it: {advice}"))
+}
+
+/// A policy whose `delivery-limit` has no effect on an existing queue that the policy selects.
+fn unlimited_match(check: &mut RuleCheck<'_>, vhost: &Vhost, policy: &Policy) -> Option<String> {
+    let has_limit = policy.definition.delivery_limit.is_some_and(|limit| limit >= 0);
+    if !(check.is_change() && has_limit && check.may_compare(COMPILATION_COST + vhost.queues.len())) {
+        return None;
+    }
+
+    let pattern = Pattern::new(&policy.pattern, NAME_BYTES_MAX).ok()?;
+    let is_unlimited = |spec: &QueueSpec| {
+        let own = &spec.arguments;
+        let has_exchange = own.dead_letter_exchange.is_some() || policy.definition.dead_letter_exchange.is_some();
+        spec.is_classic() && own.delivery_limit.is_none() && (own.queue_type.is_some() || !has_exchange)
+    };
+    let mut selected = vhost.queues.values().filter(|queue| policy.takes(&queue.spec) && pattern.is_match(&queue.name));
+    let name = &selected.find(|queue| is_unlimited(&queue.spec))?.name;
+    Some(format!(
+        "delivery-limit has no effect on \"{name}\", which is classic, or has no type and no dead-letter exchange: \
+         declare the queue with x-delivery-limit, or with the type quorum"
+    ))
 }

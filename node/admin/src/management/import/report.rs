@@ -108,7 +108,7 @@ pub struct Report {
     pub made: BTreeMap<Kind, usize>,
     pub left_out_count: usize,
     pub left_out: Vec<LeftOut>,
-    /// Queues without a type that get a policy's `delivery-limit`, which they did not have in RabbitMQ.
+    /// Queues without a type that dead-letter messages at a policy's `delivery-limit`, unlike in RabbitMQ.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub delivery_limited: Vec<Label>,
 }
@@ -152,8 +152,8 @@ impl Report {
             tracing::warn!(
                 queue = name,
                 vhost,
-                "a policy's delivery limit applies to this queue because the queue has no type; the limit does \
-                 not apply to queues declared as classic"
+                "this queue dead-letters messages at a policy's delivery limit, because it has no type; the limit \
+                 does not apply to queues declared as classic"
             );
         }
         let made: usize = self.made.values().sum();

@@ -18,6 +18,25 @@ pub struct Rules {
     pub typed_retry: Option<TypedRetry>,
 }
 
+impl Rules {
+    /// Tells an operator what the policy's `delivery-limit` does in `queue`, if the limit does not simply apply.
+    pub fn delivery_limit_note(&self, queue: &Queue) -> Option<String> {
+        let (_, policy) = self.policy.as_ref().filter(|_| queue.spec.is_classic())?;
+        let limit = policy.definition.delivery_limit.filter(|limit| *limit >= 0)?;
+        let own = &queue.spec.arguments;
+        let effect = if own.delivery_limit.is_some_and(|own| (0..=limit).contains(&own)) {
+            return None;
+        } else if own.queue_type.is_some() {
+            "has no effect, because the queue is classic"
+        } else if self.arguments.dead_letter_exchange.is_none() {
+            "has no effect, because the queue has no type and no dead-letter exchange"
+        } else {
+            "dead-letters a message only if another queue receives it, because the queue has no type"
+        };
+        Some(format!("the policy's delivery-limit of {limit} {effect}; only x-delivery-limit can discard a message"))
+    }
+}
+
 impl Policies {
     /// The effective arguments of a queue: its own merged with its policy's.
     pub fn rules(&self, image: &Image, queue: &Queue) -> Rules {
@@ -25,8 +44,10 @@ impl Policies {
         let policy = found.as_ref().map(|(_, policy)| &**policy);
         let own = &queue.spec.arguments;
         let mut arguments = policy.map_or_else(|| own.clone(), |policy| own.with(&policy.definition));
-        let is_classic = own.queue_type.as_deref() == Some("classic");
-        if is_classic && found.as_ref().is_some_and(|(name, _)| image.spares_classic(&queue.vhost, name)) {
+        // A policy's delivery limit must not discard a message of a classic queue. A queue without a type takes the
+        // limit if it has a dead-letter exchange, and its leader then checks that another queue receives the message.
+        let may_dead_letter = own.queue_type.is_none() && arguments.dead_letter_exchange.is_some();
+        if queue.spec.is_classic() && !may_dead_letter {
             arguments.delivery_limit = own.delivery_limit;
         }
 
@@ -46,8 +67,8 @@ mod tests {
 
     use super::*;
 
-    fn queue(name: &str, delivery_limit: Option<i32>) -> Queue {
-        let arguments = Arguments { delivery_limit, ..Arguments::default() };
+    fn queue(name: &str, queue_type: Option<&str>, arguments: Arguments) -> Queue {
+        let arguments = Arguments { queue_type: queue_type.map(str::to_owned), ..arguments };
         Queue {
             vhost: DEFAULT_VHOST.to_owned(),
             name: name.to_owned(),
@@ -59,11 +80,8 @@ mod tests {
     }
 
     #[test]
-    fn a_delivery_limit_is_the_queues_own_or_its_policys() {
+    fn a_policy_limits_deliveries_only_in_a_quorum_queue_or_an_untyped_one_with_dead_letters() {
         let mut machine = ControllerMachine::new();
-        let policies = Policies::default();
-        let limited = |image: &Image, queue: Queue| policies.rules(image, &queue).arguments.failures_max() > 0;
-        assert!(limited(&machine.image(), queue("jobs", Some(3))) && !limited(&machine.image(), queue("jobs", None)));
         let definition = Arguments { delivery_limit: Some(5), ..Arguments::default() };
         let policy =
             Policy { pattern: "^jobs".to_owned(), applies_to: AppliesTo::All, priority: 0, definition, declared: None };
@@ -71,7 +89,24 @@ mod tests {
         let command = Command::Topology(Box::new(TopologyCommand { vhost: DEFAULT_VHOST.to_owned(), change }));
         machine.apply(At { index: 1, term: 1, leader_ts: 0 }, command, &mut Out::default());
         let image = machine.image();
-        assert!(limited(&image, queue("jobs", None)) && limited(&image, queue("jobs", Some(-1))));
-        assert!(!limited(&image, queue("others", None)) && !limited(&image, queue("others", Some(-1))));
+
+        let policies = Policies::default();
+        let own = |limit| Arguments { delivery_limit: Some(limit), ..Arguments::default() };
+        let routed = Arguments { dead_letter_exchange: Some("dead".to_owned()), ..Arguments::default() };
+        for (name, queue_type, arguments, limit, has_note) in [
+            ("jobs", Some("quorum"), Arguments::default(), Some(5), false),
+            ("jobs", Some("quorum"), own(-1), Some(5), false),
+            ("others", Some("quorum"), Arguments::default(), None, false),
+            ("jobs", Some("classic"), routed.clone(), None, true),
+            ("jobs", Some("classic"), own(9), Some(9), true),
+            ("jobs", None, Arguments::default(), None, true),
+            ("jobs", None, own(3), Some(3), false),
+            ("jobs", None, routed, Some(5), true),
+        ] {
+            let queue = queue(name, queue_type, arguments);
+            let rules = policies.rules(&image, &queue);
+            assert_eq!(rules.arguments.delivery_limit, limit, "{queue:?}");
+            assert_eq!(rules.delivery_limit_note(&queue).is_some(), has_note, "{queue:?}");
+        }
     }
 }

@@ -8,7 +8,7 @@ use model::cursor::ackset::{AckSet, Verdict};
 use model::limits::{CONSUMER_HELD_SHARE, QUEUE_HELD_MAX};
 use tokio::time::Instant;
 
-use super::{CURSOR, Leader, Now, TURN_MAX, pending};
+use super::{CURSOR, Leader, Now, TURN_MAX, pending, policy_limit};
 
 /// The minimum interval between two warnings that a queue has too many unacknowledged messages.
 const WARNING_PAUSE: Duration = Duration::from_secs(600);
@@ -84,15 +84,20 @@ impl Leader {
     }
 
     /// Stops tracking the messages whose settlements have been committed. Each range covers one message. Messages that
-    /// are still live in the cursor, such as requeued ones, can be delivered again.
+    /// are still live in the cursor, such as requeued ones, can be delivered again, unless they must first be checked
+    /// against a policy's delivery limit.
     pub(super) fn applied(&mut self, ranges: Vec<(i64, i64)>) {
         let dispatch = self.deliveries.dispatch();
+        let over_limit = &mut self.background.over_limit;
+        let failures_max = policy_limit::failures_max(&self.log);
         self.log.cursor(|cursor| {
             for (from, to) in ranges {
-                if cursor.is_live(from) {
-                    dispatch.applied([(from, to)]);
-                } else {
+                if !cursor.is_live(from) {
                     dispatch.finished(from, to);
+                } else if failures_max.is_some_and(|max| cursor.exception(from).failures >= max) {
+                    over_limit.add(from);
+                } else {
+                    dispatch.applied([(from, to)]);
                 }
             }
         });
@@ -133,9 +138,12 @@ impl Leader {
         self.pending.settles(verdict) || self.in_flight.as_ref().is_some_and(|in_flight| in_flight.settles(verdict))
     }
 
-    /// Whether a requeue without a delay is waiting for its commit. Delivery pauses during that time, so that later
-    /// messages do not overtake the requeued message.
+    /// Whether a requeue without a delay is waiting for its commit, or any requeue for the check of a policy's delivery
+    /// limit. Delivery pauses during that time, so that later messages do not overtake the requeued message.
     fn is_requeuing(&self) -> bool {
+        if self.background.over_limit.is_busy() {
+            return true;
+        }
         let waits = self.log.rules().retry.is_some();
         self.is_settling(|verdict| match verdict {
             Verdict::Release { delay_ms, .. } => delay_ms.map_or(!waits, |delay| delay <= 0),

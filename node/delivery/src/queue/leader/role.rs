@@ -111,7 +111,10 @@ impl Leader {
         let queue = &self.log.queue;
         // Only an auto-delete queue needs its next leader to know that there have been consumers.
         let config = cursor_config::of(&self.log.rules(), queue.spec.auto_delete && self.usage.had_consumers);
-        let config = Config { priority: queue.spec.priority_default(), ..config };
+        // The cursor drops a message at its limit, so `policy_limit.rs` enforces a policy's limit in a classic queue.
+        let failures_max =
+            if queue.spec.is_classic() { queue.spec.arguments.failures_max() } else { config.failures_max };
+        let config = Config { priority: queue.spec.priority_default(), failures_max, ..config };
 
         // Store the deletion mark only if the queue owns its topic. In a topic that outlives the queue, the mark would
         // also delete the next queue that is declared on that topic.

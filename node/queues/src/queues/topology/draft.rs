@@ -124,7 +124,7 @@ impl Draft {
 
     /// Returns the queues without `x-queue-type` to which the simulated policy changes would add a `delivery-limit`,
     /// compared with the metadata `before`. RabbitMQ treats such queues as classic queues and ignores the limit, so an
-    /// operator may not expect it to apply.
+    /// operator may not expect their dead letters.
     pub fn newly_limited(&self, before: &Image) -> Vec<Arc<Queue>> {
         let policies_now = Policies::default();
         let policies_before = Policies::default();

@@ -1,6 +1,6 @@
-//! Tells queues from streams. A *stream in name only* is an ordinary queue that has the queue type `stream`, as releases
-//! up to 0.5.0 could create. Its consumers compete for messages although they expect to receive all of them, so this
-//! file also logs warnings about such queues.
+//! Tells queues from streams. A *stream in name only* is an ordinary queue that has the queue type `stream`, as
+//! releases up to 0.5.0 could create. Its consumers compete for messages although they expect to receive all of them,
+//! so this file also logs warnings about such queues.
 
 use model::controller::topology::Queue;
 use serde::{Deserialize, Serialize};

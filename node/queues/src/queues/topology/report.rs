@@ -87,6 +87,10 @@ pub struct QueueDetails {
     /// The time until a Redis stream expires, in ms. Absent if the leader reports no TTL, and in a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<i64>,
+    /// What the policy's `delivery-limit` does in a classic queue or a queue without a type. Absent if there is no such
+    /// limit, and in a list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delivery_limit_note: Option<String>,
 }
 
 /// An exchange.
@@ -326,8 +330,10 @@ impl QueueReports {
             tokio::join!(reports.queue_stats(queue), self.history.bytes(queue), reports.hot_key(queue), ttl_ms);
         let config =
             self.cluster.image().streams().subject_stream(queue).map(|stream| stream_config(&queue.name, stream));
-        let details = QueueDetails { history_bytes: history_bytes.ok(), config, hot_key, ttl_ms };
-        QueueReport { details, ..self.queue_row(queue, self.topology.rules(queue), stats) }
+        let rules = self.topology.rules(queue);
+        let delivery_limit_note = rules.delivery_limit_note(queue);
+        let details = QueueDetails { history_bytes: history_bytes.ok(), config, hot_key, ttl_ms, delivery_limit_note };
+        QueueReport { details, ..self.queue_row(queue, rules, stats) }
     }
 
     fn queue_row(&self, queue: &Queue, rules: Rules, stats: Option<QueueStats>) -> QueueReport {
