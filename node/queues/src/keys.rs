@@ -1,8 +1,11 @@
 //! The Redis key space: commands on strings, and commands such as DEL and EXPIRE that accept keys of any type.
 //!
-//! A key is a stream if the metadata image has a stream of that name. Otherwise the key may be a string, which is
+//! A key is a stream if the metadata image has a Redis stream of that name. Otherwise the key may be a string, which is
 //! authorized like a topic of the same name. All strings are records in one hidden log that keeps one record per key
 //! (ADR 030). No protocol can find that log by name.
+//!
+//! A *foreign* log, which another protocol owns, is not a key: only the stream commands reach it, and a string can have
+//! its name. Without such a string, DEL and EXPIRE fail, so that a client does not believe that the log is deleted.
 //!
 //! # Flow
 //! `values.rs` sets and reads strings, `deadlines.rs` handles TTLs, and `listing.rs` lists and flushes strings. SET and
@@ -20,9 +23,10 @@ mod listing;
 mod values;
 
 use futures::future::try_join_all;
-use model::controller::security::{Operation, Resource};
-use model::controller::topology::DEFAULT_VHOST;
-use node_cluster::access::{Access, Action, Caller, Describe, Forbidden, Permit, Write};
+use model::controller::Image;
+use model::controller::security::{Operation, Permission, Resource};
+use model::controller::topology::{DEFAULT_VHOST, LogOperation};
+use node_cluster::access::{Access, Action, Caller, Delete, Describe, Forbidden, Guarded, Permit, Write};
 use node_delivery::{FoundKey, StreamError, StreamGateway, StreamHandle};
 
 pub use self::deadlines::ExpireIf;
@@ -41,8 +45,18 @@ pub enum KeyType {
     String,
 }
 
-fn resource(key: &str) -> Resource<'_> {
-    Resource::topic(key).in_vhost(DEFAULT_VHOST)
+/// The key of a string, for authorization. An ACL for the streams of `/` covers the string even if a topic or a queue
+/// has the same name.
+struct StringKey<'a>(&'a str);
+
+impl Guarded for StringKey<'_> {
+    fn permissions<'a>(&'a self, operation: Operation, _: &'a Image) -> Vec<Permission<'a>> {
+        vec![operation.on(Resource::topic(self.0).in_vhost(DEFAULT_VHOST))]
+    }
+
+    fn names_log(&self) -> bool {
+        false
+    }
 }
 
 /// Serves the Redis commands on strings, and those on keys of any type; cheap to clone.
@@ -64,7 +78,7 @@ impl Keys {
         let mut types = Vec::new();
         let mut others = Vec::new();
         for key in keys {
-            match self.queues.streams().stream_for(caller, Describe, key)? {
+            match self.find_stream(caller, Describe, key)? {
                 Some(_) => types.push(KeyType::Stream),
                 None => others.push(*key),
             }
@@ -85,37 +99,39 @@ impl Keys {
         if self.queues.streams().strings_log().is_none() || keys.iter().any(|key| self.is_log(key)) {
             return Ok(());
         }
-        keys.retain(|key| self.access.may(caller, operation, &resource(key)));
+        keys.retain(|key| self.access.may(caller, operation, &StringKey(key)));
         let found = self.find_strings(&keys, false).await?;
         if found.iter().any(Option::is_some) { Err(KeyError::WrongType) } else { Ok(()) }
     }
 
     /// Resolves and authorizes the key of a command that changes either a stream or a string (DEL, EXPIRE). Returns
-    /// `None` if the key is not a stream; in that case the permission to write is accepted in place of `action`.
+    /// `None` if the key is not a Redis stream; in that case the permission to write is accepted in place of `action`.
     pub fn stream_to_change<A: Action>(
         &self,
         caller: &Caller,
         action: A,
         key: &str,
     ) -> Result<Option<Permit<A, StreamHandle>>, KeyError> {
-        if self.is_log(key) {
-            return self.queues.streams().stream_for(caller, action, key);
+        if let Some(stream) = self.queues.streams().redis_stream(key) {
+            return Ok(Some(self.access.authorize(caller, action, stream)?));
         }
 
         // In the authorization mode `Watch`, a caller with neither permission is served, and the missing permission is
         // listed. That permission should be `write` if the key may be a string.
-        let has = |operation| self.access.has_permissions(caller, operation, &resource(key));
-        let may_write = self.access.may(caller, Operation::Write, &resource(key));
+        let has = |operation| self.access.has_permissions(caller, operation, &StringKey(key));
+        let may_write = self.access.may(caller, Operation::Write, &StringKey(key));
         if may_write && (has(Operation::Write) || (self.queues.streams().strings_log().is_some() && !has(A::OPERATION)))
         {
             self.authorize_key(caller, Write, key)?;
-            return Ok(None);
+        } else {
+            self.authorize_key(caller, action, key)?;
         }
-        self.queues.streams().stream_for(caller, action, key)
+        Ok(None)
     }
 
     /// Deletes the strings among `keys` (DEL), and returns how many were deleted. The keys must have passed
-    /// `stream_to_change`. If the caller may not write one of the strings, none is deleted.
+    /// `stream_to_change`. If the caller may not write one of the strings, or if a key names only a foreign log, none
+    /// is deleted.
     pub async fn delete_strings(&self, caller: &Caller, mut keys: Vec<&str>) -> Result<usize, KeyError> {
         keys.sort_unstable();
         keys.dedup();
@@ -125,6 +141,8 @@ impl Keys {
             if found.is_some() {
                 self.authorize_key(caller, Write, key)?;
                 strings.push((key, found));
+            } else {
+                self.reject_foreign_log(caller, key, LogOperation::RedisDelete)?;
             }
         }
 
@@ -157,23 +175,50 @@ impl Keys {
         Err(KeyError::Contended)
     }
 
+    /// Returns the Redis stream that `key` names. Checks the permission even if there is none, because the key may be
+    /// a string.
+    fn find_stream<A: Action>(
+        &self,
+        caller: &Caller,
+        action: A,
+        key: &str,
+    ) -> Result<Option<Permit<A, StreamHandle>>, Forbidden> {
+        match self.queues.streams().redis_stream(key) {
+            Some(stream) => self.access.authorize(caller, action, stream).map(Some),
+            None => self.authorize_key(caller, action, key).map(|()| None),
+        }
+    }
+
+    /// Rejects the deletion or the expiration of a key that does not exist, if a foreign log has its name.
+    fn reject_foreign_log(&self, caller: &Caller, key: &str, operation: LogOperation) -> Result<(), KeyError> {
+        if self.is_log(key)
+            && let Some(log) = self.queues.streams().stream_for(caller, Delete, key)?
+        {
+            self.streams.check_kind(&log, operation)?;
+        }
+        Ok(())
+    }
+
+    fn is_redis_stream(&self, key: &str) -> bool {
+        self.queues.streams().redis_stream(key).is_some()
+    }
+
     /// Whether the key names a stream, a queue or a topic.
     fn is_log(&self, key: &str) -> bool {
         !matches!(self.queues.streams().get(key), Ok(None))
     }
 
     fn authorize_key(&self, caller: &Caller, action: impl Action, key: &str) -> Result<(), Forbidden> {
-        self.access.authorize(caller, action, resource(key)).map(drop)
+        self.access.authorize(caller, action, StringKey(key)).map(drop)
     }
 
     async fn find_string(&self, key: &str, with_value: bool) -> Result<Option<FoundKey>, StreamError> {
         Ok(self.find_strings(&[key], with_value).await?.pop().flatten())
     }
 
-    /// Looks up strings without authorization. Returns an element for each key, or an empty list if the cluster has no
-    /// log of strings yet.
+    /// Looks up strings without authorization. Returns an element for each key.
     async fn find_strings(&self, keys: &[&str], with_values: bool) -> Result<Vec<Option<FoundKey>>, StreamError> {
-        let Some(log) = self.queues.streams().strings_log() else { return Ok(Vec::new()) };
+        let Some(log) = self.queues.streams().strings_log() else { return Ok(keys.iter().map(|_| None).collect()) };
         Box::pin(self.streams.find_keys(&log, keys, with_values)).await
     }
 }

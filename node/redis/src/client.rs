@@ -238,7 +238,12 @@ impl Client {
     /// A key that another node has created may be missing from an old image, so only a current one can call it absent.
     /// A string is never stale, so only a check that began after `read_at` can call the strings' log absent.
     pub async fn confirm_absent(&self, keys: &[Bytes], may_be_strings: bool, read_at: Instant) -> Result<()> {
-        if !keys.iter().any(|key| self.lacks(key)) {
+        // Only the stream commands reach the log of another protocol.
+        let is_missing = |key: &Bytes| match may_be_strings {
+            true => str::from_utf8(key).is_ok_and(|key| self.queues().streams().redis_stream(key).is_none()),
+            false => self.lacks(key),
+        };
+        if !keys.iter().any(is_missing) {
             return Ok(());
         }
         let is_current = match may_be_strings && self.queues().streams().strings_log().is_none() {

@@ -1,4 +1,6 @@
 //! The order in which the commands of one Redis connection take effect, and what a read counts.
+mod names;
+
 use std::time::Duration;
 
 use model::NodeId;

@@ -5,6 +5,7 @@ use model::controller::security::{ANY, Acl, Asker, Authorization, Grant, Kind, R
 use model::controller::topology::{Arguments, ExchangeSpec, QueueSpec, topic_name};
 use model::exchange::{Binding, Destination};
 use node::access::{Caller, Principal, Read};
+use node::keys::{NewString, ValueTest};
 use node::queues::TopologyFailure;
 use serde_json::{Value, json};
 
@@ -203,4 +204,19 @@ async fn an_acl_for_the_streams_of_a_virtual_host_opens_no_other_log() {
     secure(&node, SecurityChange::AddAcl(acl(Operation::Read, Kind::Topic, ANY))).await;
     secure(&node, SecurityChange::AddStreamsAcl(Acl { is_deny: true, ..streams_of("shop") })).await;
     assert!(!may_read(Resource::queue("shop", "orders")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acl_for_the_streams_of_a_virtual_host_covers_a_string_with_the_name_of_a_queue() {
+    let node = closed().await;
+    let handles = node.handles();
+    handles.queues.topology().declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await.unwrap();
+    let bob = bob(&node);
+    let lock = NewString { key: "jobs", value: b"bob", test: ValueTest::Absent, ttl: None, wants_previous: false };
+    assert!(handles.keys.set_string(&bob, &lock).await.is_err());
+
+    secure(&node, SecurityChange::AddStreamsAcl(acl(Operation::All, Kind::Vhost, "/"))).await;
+    assert!(handles.keys.set_string(&bob, &lock).await.unwrap().is_set);
+    assert_eq!(handles.keys.list_strings(&bob, 0).await.unwrap().keys, ["jobs"]);
+    assert!(handles.queues.streams().stream_for(&bob, Read, "jobs").is_err());
 }

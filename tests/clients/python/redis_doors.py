@@ -87,7 +87,7 @@ def topic() -> int:
     for done in ADMIN.create_topics([NewTopic(key, 1), NewTopic(wide, 2)]).values():
         done.result(PATIENCE_S)
     produce(key)
-    eventually("the topic as a key", lambda: REDIS.type(key), "stream", PATIENCE_S)
+    eventually("the topic as a stream", lambda: REDIS.xlen(key), 1, PATIENCE_S)
     expect("the id", REDIS.xadd(key, {"data": "from redis"}), "0-2")
     expect("by Kafka", [record.value() for record in consume(key, 2)], [b"from kafka", b"from redis"])
 
@@ -98,6 +98,9 @@ def topic() -> int:
     for command in (["XTRIM", key, "MAXLEN", "0"], ["XDEL", key, "0-1"], ["DEL", key]):
         refused("its own topic", REDIS.execute_command, *command)
     refused("WRONGTYPE", REDIS.xadd, wide, {"a": "1"})
+    for name in (key, wide):
+        expect("no key", (REDIS.type(name), REDIS.keys(name)), ("none", []))
+        expect("a lock of the topic's name", (REDIS.set(name, "ann", nx=True), REDIS.delete(name)), (True, 1))
     expect("XLEN", REDIS.xlen(key), 2)
     return 2
 

@@ -54,7 +54,7 @@ class Writer:
 def new_topic() -> tuple[str, Writer]:
     topic = unique("transactions")
     ADMIN.create_topics([NewTopic(topic, 1)])[topic].result(PATIENCE_S)
-    eventually("the topic", lambda: REDIS.exists(topic), 1)
+    eventually("the topic", lambda: REDIS.xinfo_groups(topic), [])
     return topic, Writer(topic)
 
 

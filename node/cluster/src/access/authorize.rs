@@ -2,6 +2,7 @@
 //! Invariant: no decision is older than the image of this node.
 use std::fmt;
 
+use model::controller::Image;
 use model::controller::security::{Asker, Authorization, Kind, Operation, Permission, Resource, Security};
 
 use super::logs::placed;
@@ -40,6 +41,17 @@ impl fmt::Display for Forbidden {
 
 impl std::error::Error for Forbidden {}
 
+/// The permissions that `operation` needs, each with the virtual host whose ACLs apply to it.
+fn needed<'a>(
+    guarded: &'a dyn Guarded,
+    operation: Operation,
+    image: &'a Image,
+) -> impl Iterator<Item = Permission<'a>> {
+    let names_log = guarded.names_log();
+    let permissions = guarded.permissions(operation, image).into_iter();
+    permissions.map(move |permission| if names_log { placed(permission, image) } else { permission })
+}
+
 impl Access {
     /// Asks whether `caller` may do `A` to `guarded`. Unless the cluster is open, a permission that the caller lacks is
     /// listed; with authorization enabled, it is rejected and logged too.
@@ -63,8 +75,7 @@ impl Access {
         }
 
         let image = self.image();
-        for permission in guarded.permissions(operation, &image) {
-            let permission = placed(permission, &image);
+        for permission in needed(guarded, operation, &image) {
             let Some(verdict) = self.objection(caller, image.security(), &permission) else { continue };
             let permission = shortened(&permission);
             self.note_lack(caller, &permission);
@@ -120,8 +131,7 @@ impl Access {
         judge: impl Fn(&Security, &Permission<'_>) -> AccessDecision,
     ) -> bool {
         let image = self.image();
-        let permissions = guarded.permissions(operation, &image);
-        permissions.into_iter().all(|permission| judge(image.security(), &placed(permission, &image)).allows())
+        needed(guarded, operation, &image).all(|permission| judge(image.security(), &permission).allows())
     }
 
     /// The role or ACL that decides about the caller's permission when authorization is enabled.

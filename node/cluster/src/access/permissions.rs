@@ -65,11 +65,19 @@ impl<T: Guarded> Guarded for &T {
     fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         T::permissions(self, operation, image)
     }
+
+    fn names_log(&self) -> bool {
+        T::names_log(self)
+    }
 }
 
 impl<T: Guarded> Guarded for Arc<T> {
     fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>> {
         T::permissions(self, operation, image)
+    }
+
+    fn names_log(&self) -> bool {
+        T::names_log(self)
     }
 }
 

@@ -45,6 +45,12 @@ actions! {
 pub trait Guarded {
     /// The permissions that `operation` on this needs, all of them.
     fn permissions<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Permission<'a>>;
+
+    /// Whether a topic in the permissions means the log of that name, if one exists. That log then decides which
+    /// virtual host's ACLs apply.
+    fn names_log(&self) -> bool {
+        true
+    }
 }
 
 /// Leave to do `A` to this `T`. It holds for one request: whatever lasts longer asks again.

@@ -19,8 +19,8 @@ use crate::way_back::RemovalPermit;
 
 /// The most commands in one pipeline, and the most rows in one reply.
 pub const PAGE: usize = 1_000;
-const READS: [&str; 9] =
-    ["EXISTS", "GET", "PTTL", "TYPE", "XINFO CONSUMERS", "XINFO GROUPS", "XINFO STREAM", "XPENDING", "XRANGE"];
+const READS: [&str; 10] =
+    ["EXISTS", "GET", "PTTL", "TYPE", "XINFO CONSUMERS", "XINFO GROUPS", "XINFO STREAM", "XLEN", "XPENDING", "XRANGE"];
 pub const REMOVALS: [&str; 3] = ["DEL", "XDEL", "XTRIM"];
 
 pub struct Client {

@@ -11,6 +11,7 @@ use redis::Value;
 use super::client::{Client, PAGE};
 use super::replies::ValueExt;
 use super::server::Command;
+use crate::source::Side;
 
 const PAGE_BYTES: usize = 1 << 20;
 const FIRST_PAGE: usize = 16;
@@ -66,7 +67,12 @@ pub struct Delivery {
 
 /// `None` if the key does not exist.
 pub async fn describe(client: &mut Client, key: &str) -> Result<Option<StreamInfo>> {
-    if client.call(Command::new("EXISTS").arg(key)).await?.integer()? == 0 {
+    let mut exists = client.call(Command::new("EXISTS").arg(key)).await?.integer()? > 0;
+    // In Flotilla, EXISTS ignores the log of another protocol, but a copy would be written to that log.
+    if !exists && client.side == Side::Flotilla {
+        exists = client.call(Command::new("XLEN").arg(key)).await?.integer()? > 0;
+    }
+    if !exists {
         return Ok(None);
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a renewal names the deadline against which its conditions were checked, and fails if that deadline has
 //! changed.
+use model::controller::topology::LogOperation;
 use node_cluster::access::{Caller, Delete, Describe, Permit, Write};
 use node_delivery::{Lifetime, StreamHandle};
 
@@ -35,7 +36,7 @@ impl ExpireIf {
 impl Keys {
     /// Returns how long a key has left to live (TTL), or `None` if the key does not exist.
     pub async fn key_lifetime(&self, caller: &Caller, key: &str) -> Result<Option<Lifetime>, KeyError> {
-        let stream = self.queues.streams().stream_for(caller, Describe, key)?;
+        let stream = self.find_stream(caller, Describe, key)?;
         Ok(match stream {
             Some(stream) => Some(self.streams.stream_lifetime(&stream).await?),
             None => self.find_string(key, false).await?.map(|found| found.lifetime),
@@ -57,9 +58,6 @@ impl Keys {
             Some(_) => self.stream_to_change(caller, Delete, key)?.map(Permit::into_inner),
             None => self.stream_to_change(caller, Describe, key)?.map(Permit::into_inner),
         };
-        if let Some(stream) = stream.as_ref().filter(|_| ttl_ms.is_some()) {
-            self.streams.check_expirable(stream)?;
-        }
 
         for _ in 0..ATTEMPTS_MAX {
             let outcome = match &stream {
@@ -112,7 +110,12 @@ impl Keys {
         ttl_ms: Option<i64>,
         conditions: ExpireIf,
     ) -> Result<Option<bool>, KeyError> {
-        let Some(found) = self.find_string(key, false).await? else { return Ok(Some(false)) };
+        let Some(found) = self.find_string(key, false).await? else {
+            if ttl_ms.is_some() {
+                self.reject_foreign_log(caller, key, LogOperation::RedisExpire)?;
+            }
+            return Ok(Some(false));
+        };
         self.authorize_key(caller, Write, key)?;
         Ok(match ttl_ms {
             _ if !conditions.holds(found.lifetime, ttl_ms) => Some(false),

@@ -5,7 +5,7 @@ use model::controller::security::{Authorization, Operation};
 use node_cluster::access::{Caller, Permit, Read, Write};
 use node_delivery::{RangeBound, ReadRange, StreamError, StreamHandle, TrimRequest, TrimStrategy, without_count};
 
-use super::{Keys, resource};
+use super::{Keys, StringKey};
 use crate::queues::KeyError;
 
 /// The number of records per read, large enough for a listing to catch up with concurrent writers.
@@ -23,7 +23,7 @@ impl Keys {
     pub async fn list_strings(&self, caller: &Caller, from: i64) -> Result<KeyPage, KeyError> {
         let Some(log) = self.queues.streams().strings_log() else { return Ok(KeyPage::default()) };
         let mut page = Box::pin(self.key_page(&log, from)).await?;
-        page.keys.retain(|key| self.access.may(caller, Operation::Describe, &resource(key)));
+        page.keys.retain(|key| self.access.may(caller, Operation::Describe, &StringKey(key)));
         Ok(page)
     }
 

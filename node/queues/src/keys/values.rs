@@ -97,7 +97,7 @@ impl Keys {
         }
 
         let key_end = match new.test {
-            _ if new.wants_previous || new.has_expired() || self.is_log(new.key) => return Ok(None),
+            _ if new.wants_previous || new.has_expired() || self.is_redis_stream(new.key) => return Ok(None),
             ValueTest::Always => None,
             ValueTest::Absent => Some(0),
             ValueTest::Present | ValueTest::Equal(_) | ValueTest::Unequal(_) => return Ok(None),
@@ -112,7 +112,7 @@ impl Keys {
 
         for _ in 0..ATTEMPTS_MAX {
             let found = self.find_string(new.key, new.reads_value()).await?;
-            if found.is_none() && self.is_log(new.key) {
+            if found.is_none() && self.is_redis_stream(new.key) {
                 // SET NX only reports that the key is taken. Any other SET would read or replace the stream.
                 let is_only_taken = new.test == ValueTest::Absent && !new.wants_previous;
                 return if is_only_taken {
@@ -131,10 +131,10 @@ impl Keys {
         Err(KeyError::Contended)
     }
 
-    /// Reads a string with its value. Fails with `WrongType` if there is no such string and the key names a log.
+    /// Reads a string with its value. Fails with `WrongType` if there is no such string and the key is a stream.
     async fn read_string(&self, key: &str) -> Result<Option<FoundKey>, KeyError> {
         match self.find_string(key, true).await? {
-            None if self.is_log(key) => Err(KeyError::WrongType),
+            None if self.is_redis_stream(key) => Err(KeyError::WrongType),
             found => Ok(found),
         }
     }

@@ -104,6 +104,12 @@ impl StreamLogs {
         stream.map(Some).ok_or_else(|| KeyError::NoStream(key.to_owned()))
     }
 
+    /// Like [`Self::get`], but finds only a stream that is one of Redis' own keys, and no log of another protocol.
+    pub fn redis_stream(&self, key: &str) -> Option<StreamHandle> {
+        let log = self.get(key).ok().flatten()?;
+        self.cluster.image.borrow().allows(log.queue(), LogOperation::RedisKey).then_some(log)
+    }
+
     /// Lists every log that a Redis key can name: the streams and queues of the virtual host `/`, and the plain topics
     /// with one partition.
     pub fn list(&self) -> Vec<StreamHandle> {

@@ -1,4 +1,5 @@
-//! The commands for whole keys: finding, listing and deleting them. A list has only what the client may describe.
+//! The commands for whole keys: finding, listing and deleting them. A list has only the strings and the Redis streams
+//! that the client may describe, and no log of another protocol.
 use std::collections::BTreeSet;
 
 use model::controller::security::Operation;
@@ -31,7 +32,11 @@ pub async fn type_of(client: &Client, words: Words<'_>) -> Result<Reply> {
 
 fn stream_names(client: &Client) -> Vec<String> {
     let caller = client.caller();
-    let is_shown = |stream: &StreamHandle| client.access().may(&caller, Operation::Describe, stream);
+    let image = client.shared.image();
+    let is_shown = |stream: &StreamHandle| {
+        image.allows(stream.queue(), LogOperation::RedisKey)
+            && client.access().may(&caller, Operation::Describe, stream)
+    };
     client.queues().streams().list().into_iter().filter(is_shown).map(|stream| stream.name().to_owned()).collect()
 }
 
@@ -98,12 +103,9 @@ pub async fn delete(client: &Client, words: Words<'_>) -> Result<Reply> {
             None => others.push(key),
         }
     }
-    // The keys go together or not at all.
-    for stream in &streams {
-        client.delivery().streams().check_kind(stream, LogOperation::RedisDelete)?;
-    }
     streams.sort_unstable_by_key(|stream| stream.group());
     streams.dedup_by_key(|stream| stream.group());
+    // This call rejects the log of another protocol before any key is deleted.
     let strings = client.keys().delete_strings(&caller, others).await?;
     delete_all(client, &streams).await?;
     Ok((streams.len() + strings).into())
