@@ -276,6 +276,7 @@ impl MetadataSize<'_> {
                 let topic = NewTopic { partitions: 1, ..NewTopic::named(STRINGS_TOPIC, put.topic) };
                 3 * (FRAME_BYTES + stored(command)) + STREAM_BYTES + self.topic_growth(&topic)
             }
+            (TopologyChange::AdoptAsRedisStream(_), _) => 2 * (FRAME_BYTES + NAME_BYTES_MAX) + STREAM_BYTES,
             (_, None) => 0,
             (
                 TopologyChange::DeclareQueue(new)

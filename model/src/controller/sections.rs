@@ -65,6 +65,10 @@ pub struct Sections {
     /// too small. Requires storage level 8 (`storage.version`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub desired_replicas: Arc<BTreeMap<u32, usize>>,
+    /// The topics that were created automatically with one partition, by Raft group id. A Redis client can make such a
+    /// topic a Redis stream. Requires storage level 8 (`storage.version`).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub auto_created_topics: Arc<BTreeSet<u32>>,
 }
 
 /// The settings of the continuous backup: how often it creates a restore point, and how long it keeps each. The

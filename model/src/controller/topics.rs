@@ -7,6 +7,7 @@
 //! Invariant: a topic id and the Raft group ids of its partitions are never reused.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,7 @@ use crate::controller::placement::{Loads, Terms};
 use crate::controller::topology::links;
 use crate::controller::{Code, ConfigResource, Error, Image, Partition, Topic, desired, internal};
 use crate::ids::{GroupId, NodeId, TopicId};
+use crate::level::Level;
 use crate::planted::{self, Bug};
 use crate::{check, limits};
 
@@ -95,10 +97,26 @@ pub(super) fn create_topics(
             if is_placed_manually {
                 pin_groups_from(image, first_group);
             }
+            let has_one_partition = image.next_group.0 - first_group.0 == 1;
+            if auto && has_one_partition && image.settings.has(Level::V8) {
+                auto_created_topics(image).insert(first_group.0);
+            }
             created
         });
     }
     results
+}
+
+fn auto_created_topics(image: &mut Image) -> &mut BTreeSet<u32> {
+    let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
+    Arc::make_mut(&mut sections.auto_created_topics)
+}
+
+/// Removes the record that the topic with the Raft group `group` was created automatically, if there is one.
+pub(super) fn forget_auto_creation(image: &mut Image, group: GroupId) {
+    if image.settings.sections.auto_created_topics.contains(&group.0) {
+        auto_created_topics(image).remove(&group.0);
+    }
 }
 
 pub(super) fn create_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
@@ -237,6 +255,7 @@ pub(super) fn remove_topic(image: &mut Image, topic: &Topic) {
     for partition in &topic.partitions {
         image.record_change(partition.group);
         desired::forget(image, partition.group);
+        forget_auto_creation(image, partition.group);
     }
     if topic.partitions.iter().any(|partition| image.automation().pins.contains(&partition.group)) {
         change_automation(image, |state| {

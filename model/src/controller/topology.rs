@@ -14,6 +14,7 @@
 //! Invariant: both ends of a binding and the topic of a queue exist. Deleting an object also removes everything that
 //! refers to it.
 
+mod adoption;
 mod apply;
 mod arguments;
 mod declared;
@@ -149,6 +150,9 @@ pub enum TopologyChange {
     /// Creates or replaces a RabbitMQ policy. This variant allows 5,000 policies per virtual host instead of 100.
     /// Requires storage level 6 (`storage.version`).
     PutPolicy(String, Policy, Args),
+    /// Makes the automatically created topic with this id a Redis stream in the virtual host `/`. Any other topic stays
+    /// as it is. Requires storage level 8 (`storage.version`).
+    AdoptAsRedisStream(TopicId),
 }
 
 /// The name and settings from a client's `queue.declare`. If the queue exists, they are only compared with its own.

@@ -179,6 +179,7 @@ impl TopologyChange {
             | Self::PutPolicy(_, policy, _) => policy.applies_to.level(),
             Self::PutStream(put) => put.0.stream.limits.level(),
             Self::DeclareStream(new) => new.origin.level(),
+            Self::AdoptAsRedisStream(_) => Some(V8),
         }
     }
 }

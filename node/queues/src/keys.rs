@@ -104,6 +104,20 @@ impl Keys {
         if found.iter().any(Option::is_some) { Err(KeyError::WrongType) } else { Ok(()) }
     }
 
+    /// Makes `log` a Redis stream if it is an automatically created topic that never had a record (XADD, MKSTREAM). The
+    /// topic stays if a string has its name, because the stream would hide the string from DEL and EXPIRE. The caller
+    /// must look the key up again, since another client may have changed the topic's kind too.
+    pub async fn adopt_unused_topic(&self, caller: &Caller, log: &StreamHandle) -> Result<(), KeyError> {
+        let logs = self.queues.streams();
+        if logs.may_be_unused_topic(log)
+            && logs.confirm_unused(log).await?
+            && self.find_string(log.name(), false).await?.is_none()
+        {
+            logs.adopt(caller, log).await?;
+        }
+        Ok(())
+    }
+
     /// Resolves and authorizes the key of a command that changes either a stream or a string (DEL, EXPIRE). Returns
     /// `None` if the key is not a Redis stream; in that case the permission to write is accepted in place of `action`.
     pub fn stream_to_change<A: Action>(

@@ -1,8 +1,8 @@
 //! Redis keys that have the name of another protocol's log.
-use model::controller::topology::Arguments;
+use model::controller::topology::{Arguments, LogKind};
 
 use crate::queues::declare;
-use crate::support::node::{Node, start_with_protocols};
+use crate::support::node::{Node, ask_for, batch, produce, produced, set_cluster_config, start_with_protocols};
 use crate::unsent::redis::run;
 
 /// The lines of the replies to `commands`, separated by spaces.
@@ -47,4 +47,38 @@ async fn the_stream_commands_reach_a_topic_that_is_younger_than_its_string() {
     assert_eq!(replies(&node, "DEL orders;XLEN orders"), ":1 :1");
     assert!(replies(&node, "DEL other orders").starts_with("-ERR"));
     assert_eq!(replies(&node, "EXISTS other"), ":1", "a rejected DEL deletes no key");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_automatic_topic_without_records_becomes_a_redis_stream() {
+    let node = start_with_protocols().await;
+    node.topic("explicit", 1).await;
+    let mut kafka = node.client().await;
+    set_cluster_config(&mut kafka, &[("num.partitions", "1")]).await;
+    assert_eq!(replies(&node, "SET locked ann"), "+OK");
+    for name in ["added", "grouped", "read", "written", "locked"] {
+        kafka.call(9, &ask_for(name, true)).await;
+        node.led(name).await;
+    }
+    let id = node.led("added").await;
+    assert_eq!(produced(&kafka.call(9, &produce("written", 0, batch(&["a"]))).await).error_code, 0);
+
+    assert_eq!(replies(&node, "XADD added MAXLEN 9 5-1 a 1;XADD added 6-1 a 1"), "$3 5-1 $3 6-1");
+    assert_eq!(replies(&node, "XGROUP CREATE grouped crew $ MKSTREAM;XGROUP CREATE read crew 0"), "+OK +OK");
+    assert_eq!(replies(&node, "XADD written * a 1;XADD written * a 1"), "$3 0-2 $3 0-3");
+    assert_eq!(replies(&node, "XADD explicit * a 1;XADD locked * a 1"), "$3 0-1 $3 0-1");
+
+    let image = node.handles().image();
+    for name in ["added", "grouped", "read", "written", "locked", "explicit"] {
+        let topic = image.topic(name).unwrap();
+        let is_stream = matches!(name, "added" | "grouped");
+        assert_eq!(image.kind_of(topic), if is_stream { LogKind::RedisStream } else { LogKind::Topic }, "{name}");
+        assert_eq!(image.configs().topic_value(topic, "retention.ms", None) == "-1", is_stream, "{name}");
+    }
+
+    // Kafka clients still have the same topic.
+    assert_eq!(node.led("added").await, id);
+    let response = kafka.call(9, &produce("added", 0, batch(&["a"]))).await;
+    assert_eq!((produced(&response).error_code, produced(&response).base_offset), (0, 2));
+    assert_eq!(replies(&node, "XLEN added;TYPE added;DEL added"), ":3 +stream :1");
 }

@@ -272,6 +272,12 @@ fn desired_replicas() {
 }
 
 #[test]
+fn auto_created_topics() {
+    let sections = Sections { auto_created_topics: std::sync::Arc::new([1024].into()), ..Sections::default() };
+    check("8/auto-created-topics", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
 fn migrations() {
     let migrations = BTreeMap::from([("old".to_owned(), super::controller::migration_record().into())]);
     let sections = Sections { migrations, ..Sections::default() };

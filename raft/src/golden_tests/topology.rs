@@ -126,6 +126,7 @@ fn changes() {
             AddSubjectsExchange: TopologyChange::AddSubjectsExchange;
             PutStrings: TopologyChange::PutStrings(Named(put_strings()));
             PutPolicy: TopologyChange::PutPolicy(name(), policy(), binding().arguments);
+            AdoptAsRedisStream: TopologyChange::AdoptAsRedisStream(TOPIC);
         });
     });
 }

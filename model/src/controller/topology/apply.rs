@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{ExchangeSpec, Policy, TopologyChange, TopologyCommand, TopologyError, Vhost};
-use super::{exchanges, links, policies, queues, streams, strings, subjects, vhosts};
+use super::{adoption, exchanges, links, policies, queues, streams, strings, subjects, vhosts};
 use crate::controller::{Image, Outcome, Terms, replay};
 use crate::limits::POLICIES_MAX;
 use crate::named::Named;
@@ -57,6 +57,7 @@ pub(in crate::controller) fn change_topology(
             queues::declare_queue(image, &vhost, new, terms)
         }
         TopologyChange::DeclareStream(new) => streams::declare_stream(image, &vhost, new, terms),
+        TopologyChange::AdoptAsRedisStream(topic) => adoption::adopt_as_redis_stream(image, topic, terms),
         TopologyChange::PutStream(Named(put)) => subjects::put_stream(image, &vhost, put, terms),
         TopologyChange::PutStrings(Named(put)) => strings::put_strings(image, put, terms),
         TopologyChange::AddSubjectsExchange => {

@@ -1,5 +1,5 @@
 //! Tells whether a log is a Kafka topic, a queue, a stream of RabbitMQ, Redis or NATS, or a key-value store. This
-//! *kind* depends on how the log was created, and never changes.
+//! *kind* depends on how the log was created. It changes only when a queue or a stream takes over a topic.
 
 use std::fmt;
 

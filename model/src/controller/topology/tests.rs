@@ -1,5 +1,6 @@
 //! The topology's rules one by one, and all of it under random commands.
 
+mod adoption;
 mod declared;
 mod quotas;
 mod sharing;

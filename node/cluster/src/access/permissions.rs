@@ -253,7 +253,7 @@ impl Guarded for TopologyCommand {
             AddVhost | AddVhostAs(_) | DropVhost => vec![Alter.on(Resource::CLUSTER)],
             AddSubjectsExchange => vec![Read.on(Resource::exchange(vhost, SUBJECTS_EXCHANGE))],
             PutStream(Named(put)) => putting_stream(image, vhost, put),
-            DropOwned { .. } | PutStrings(_) => vec![EVERYTHING],
+            DropOwned { .. } | PutStrings(_) | AdoptAsRedisStream(_) => vec![EVERYTHING],
         };
         permissions.extend(reached_logs::of_topology(self, image));
         permissions

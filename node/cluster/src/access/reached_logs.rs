@@ -62,6 +62,7 @@ pub(super) fn of_topology<'a>(command: &'a TopologyCommand, image: &'a Image) ->
         | DropPolicy { .. }
         | PutStream(_)
         | PutStrings(_)
+        | AdoptAsRedisStream(_)
         | AddSubjectsExchange => Vec::new(),
     }
 }

@@ -4,21 +4,26 @@
 //! resolves a key to the stream or queue of that name in the virtual host `/`, or else to a topic of that name with one
 //! partition. It creates and deletes streams through `QueueTopology`; `node_delivery` reads and writes their entries.
 //! Redis strings do not have a log each: `strings` manages the one internal log that stores all string keys (`SET`,
-//! `GET`).
+//! `GET`). `adoption` makes an automatically created topic a Redis stream.
 //!
 //! Lookups read this node's copy of the cluster metadata, which may lag behind the controller. Creations and deletions
 //! fail if the controller is unreachable. If two clients create the same key concurrently, both succeed and use the
 //! same stream.
+mod adoption;
 pub(super) mod strings;
 
-use model::PartitionIndex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use model::controller::security::Resource;
 use model::controller::topology::{DEFAULT_VHOST, LogOperation, NewStream, Origin, TopologyChange};
 use model::limits::{STRING_KEY_BYTES_MAX, STRING_VALUE_BYTES_MAX};
+use model::{PartitionIndex, TopicId};
 use node_cluster::access::{Action, Caller, Create, Delete, Forbidden, Permit};
 use node_cluster::log::Log;
 use node_cluster::{Cluster, random_topic_id};
 use node_delivery::{Delivery, StreamError, StreamHandle};
+use parking_lot::Mutex;
 
 use super::{QueueDeletion, QueueTopology, TopologyFailure};
 
@@ -60,6 +65,8 @@ pub struct StreamLogs {
     delivery: Delivery,
     topology: QueueTopology,
     deletion: QueueDeletion,
+    /// The automatically created topics of which this node knows that they have had a record.
+    used_topics: Arc<Mutex<BTreeSet<TopicId>>>,
 }
 
 impl StreamLogs {
@@ -70,7 +77,7 @@ impl StreamLogs {
         topology: QueueTopology,
         deletion: QueueDeletion,
     ) -> Self {
-        Self { cluster, log, delivery, topology, deletion }
+        Self { cluster, log, delivery, topology, deletion, used_topics: Arc::default() }
     }
 
     /// Looks up the stream that a Redis key names, and checks that the caller may perform `action` on it. The

@@ -199,6 +199,7 @@ fn wanted_id(word: &[u8]) -> Result<WantedId> {
 
 pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
     let add = Add::parse(words)?;
+    let mut has_tried_adoption = false;
     for _ in 0..LOOKUPS_MAX {
         let found = client.find(Write, add.key)?;
         if add.trimming.keep.is_some() {
@@ -207,6 +208,10 @@ pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
         match found {
             None if !add.may_create => return Ok(Reply::Null),
             None => client.queues().streams().create(&client.caller(), add.key).await?,
+            Some(topic) if !has_tried_adoption && client.queues().streams().may_be_unused_topic(&topic) => {
+                Box::pin(client.keys().adopt_unused_topic(&client.caller(), &topic)).await?;
+                has_tried_adoption = true;
+            }
             Some(stream) => match add.begin(client, &stream, &mut None)?.await {
                 Err(Failure::NoKey) => {
                     client.delivery().queues().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;

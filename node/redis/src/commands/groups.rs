@@ -61,9 +61,15 @@ pub async fn create(client: &Client, words: Words<'_>) -> Result<Reply> {
 }
 
 async fn create_at(client: &Client, place: &Place<'_>) -> Result<Reply> {
-    if place.makes_stream && client.find(Read, place.key)?.is_none() {
-        client.access().authorize(&client.caller(), Read, Resource::group(place.group).in_vhost(DEFAULT_VHOST))?;
-        client.queues().streams().create(&client.caller(), place.key).await?;
+    if place.makes_stream {
+        let caller = client.caller();
+        if let Some(log) = client.find(Read, place.key)? {
+            client.access().authorize(&caller, Read, log.cursor(place.group))?;
+            Box::pin(client.keys().adopt_unused_topic(&caller, &log)).await?;
+        } else {
+            client.access().authorize(&caller, Read, Resource::group(place.group).in_vhost(DEFAULT_VHOST))?;
+            client.queues().streams().create(&caller, place.key).await?;
+        }
     }
     let (cursor, start) = place.find(client).await?;
     client.delivery().consumers().open_group(&cursor, start).await?;
