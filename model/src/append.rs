@@ -55,8 +55,9 @@ pub enum AppendError {
     /// The partition is out of offsets (2^63 records).
     #[error("the log has no offsets left")]
     OffsetsExhausted,
-    /// A cursor has no memory left for this message's metadata. Settling delivered messages makes room.
-    #[error("the queue has reached its memory limit for message metadata: consume and acknowledge messages first")]
+    /// A cursor has no memory left for this message's metadata. Settling delivered messages makes room. A queue's
+    /// leader also gives this error for a producer's batch that exceeds the length limit.
+    #[error("the queue has reached its length limit or its memory limit: consume and acknowledge messages first")]
     QueueFull,
     /// An earlier dead letter is missing, or the queue has too many sources. The source must retry.
     #[error("a dead-lettered message arrived out of order, or the target queue has too many dead-letter sources")]

@@ -12,7 +12,7 @@ mod meta;
 mod recent;
 
 pub(crate) use meta::Appended;
-pub use meta::{DeadLetterMeta, MessageMeta};
+pub use meta::{DeadLetterMeta, MessageMeta, WholeBatch};
 pub use recent::Once;
 pub(crate) use recent::Recent;
 use serde::{Deserialize, Serialize};

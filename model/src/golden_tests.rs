@@ -36,6 +36,7 @@ fn meta() -> MessageMeta {
         surplus: true,
         id: None,
         transaction: None,
+        whole_batch: None,
     }
 }
 

@@ -195,6 +195,7 @@ pub const ABORTED_TRANSACTIONS_MAX: usize = 250_000;
 /// state is added, but messages can still be acknowledged. A checkpoint holds it all, at most 1.5 times as large.
 pub const CURSOR_BYTES_MAX: usize = 80 * 1024 * 1024;
 /// Bytes of a cursor from which its leader appends no message with a time or a priority. The rest is for draining.
+/// Apply reads this limit for a producer's batch.
 pub const CURSOR_BYTES_PUBLISHED: usize = 72 * 1024 * 1024;
 /// Bytes of a cursor from which its leader notes no more failures and retry times. The rest is for dead letters, which
 /// free memory as they leave.

@@ -109,6 +109,7 @@ fn meta((ordinal, text): (usize, &str)) -> Option<MessageMeta> {
         surplus: words.plain().contains(&"surplus"),
         id: None,
         transaction: None,
+        whole_batch: None,
     };
     (meta != MessageMeta { ordinal: ordinal as u16, ..MessageMeta::default() }).then_some(meta)
 }

@@ -66,4 +66,13 @@ mod tests {
         gate.raise(8);
         assert_eq!(gate.check(&payload), Ok(()));
     }
+
+    #[test]
+    fn metadata_for_a_whole_batch_needs_level_8() {
+        let gate = Gate::new();
+        gate.raise(7);
+        let meta = cursor::MessageMeta { whole_batch: Some(cursor::WholeBatch::default()), ..Default::default() };
+        let payload = Payload::append_queue(0, Flags::KAFKA, Vec::new(), &[meta]);
+        assert_eq!(gate.check(&payload), Err(LevelTooLow { needed: Level::V8 }));
+    }
 }

@@ -72,6 +72,12 @@ impl AckSet {
         self.take_rows(rows);
     }
 
+    /// Sets the expiry time of the messages `from..to`, which were just published, and adds the changed rows to `rows`.
+    pub(crate) fn expire_at(&mut self, from: i64, to: i64, time: i64, rows: &mut Vec<Row>) {
+        self.expiry.insert_range(from, to, time);
+        self.take_rows(rows);
+    }
+
     /// Sets why a message is dead and how often it has failed, if its dead letter has yet to leave.
     pub(crate) fn explain(&mut self, offset: i64, reason: Reason, failures: u32, rows: &mut Vec<Row>) {
         let Some(dead) = self.outbox.dead.get_mut(&offset) else { return };

@@ -1,18 +1,20 @@
-//! The metadata of queue messages and of transactions: the last part of an append entry of version 1 to 5.
+//! The metadata of queue messages and of transactions: the last part of an append entry of version 1 to 6.
 //! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8,
 //! not_before i64, expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key
 //! u128); from version 2 on also id (kind u8, then ms u64 from kind 1 on and seq u64 in kind 2; in kind 3 a
 //! `Condition` instead). From version 3 on, a trim (kind 4 and count u64, or 5 and an id) may precede kind 1 or 2,
 //! and the step of a transaction may come last (see `write_step`).
 //! In version 5, a placement (epoch u64, from i64) precedes the items.
+//! In version 6, each item ends with what concerns its whole batch (see `write_whole_batch`).
 //! Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Once;
-use super::ackset::{CursorId, Fact};
+use super::ackset::{AckSet, CursorId, Fact, Times};
 use crate::command::{Flags, Header, Payload, Tag};
 use crate::ids::GroupId;
+use crate::limits::{CURSOR_BYTES_PUBLISHED, CURSOR_MESSAGE_BYTES, CURSOR_SETTLE_MAX};
 use crate::mirror::Placement;
 use crate::stream::{Condition, Id, TrimStrategy, WantedId};
 use crate::transaction::{Begin, End, Outcome, Step};
@@ -27,6 +29,8 @@ const WITH_TRIMS: u16 = 3;
 const WITH_RESEND_KEYS: u16 = 4;
 /// The version of a placed append, whose batches bring their own offsets.
 const PLACED: u16 = 5;
+/// The version whose metadata may concern every record of a batch.
+const WITH_WHOLE_BATCHES: u16 = 6;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
 const EXPIRES_AT: u8 = 4;
@@ -36,7 +40,8 @@ const SURPLUS: u8 = 32;
 const ID: u8 = 64;
 const TRANSACTION: u8 = 128;
 
-/// The metadata of a batch's first record. Each message of a queue is a batch of its own.
+/// The metadata of a batch. A published message is a batch of its own, so the priority, the times and `surplus` concern
+/// only the first record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageMeta {
     /// Which batch of the entry, from 0.
@@ -57,6 +62,32 @@ pub struct MessageMeta {
     pub id: Option<WantedId>,
     /// Set if the batch begins or ends a Kafka transaction.
     pub transaction: Option<Step>,
+    /// Set if a queue's TTL or length limit applies to a producer's batch. Needs level 8.
+    pub whole_batch: Option<WholeBatch>,
+}
+
+/// What a queue's TTL and length limit mean for the records of a producer's batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WholeBatch {
+    /// When every record expires, ms since 1970.
+    pub expires_at: Option<i64>,
+    /// How many records at the end of the batch overflow the queue, and are dead as soon as they are appended.
+    pub surplus: u32,
+}
+
+impl WholeBatch {
+    /// The memory that a batch of `records` takes in a cursor, in units of [`CURSOR_MESSAGE_BYTES`].
+    pub(crate) fn room_needed(self, records: i32) -> usize {
+        let timed = if self.expires_at.is_some() { Times::bytes_of_range(records.unsigned_abs() as usize) } else { 0 };
+        timed.div_ceil(CURSOR_MESSAGE_BYTES) + self.surplus as usize
+    }
+
+    /// Whether `cursor` has memory for a batch of `records` after `pending` other messages. A batch may have any number
+    /// of records, so it never gets the memory that is reserved for draining the queue.
+    pub fn fits(self, records: i32, cursor: &AckSet, pending: usize) -> bool {
+        let added = (pending + self.room_needed(records)).saturating_mul(CURSOR_MESSAGE_BYTES);
+        self.surplus as usize <= CURSOR_SETTLE_MAX && cursor.bytes().saturating_add(added) <= CURSOR_BYTES_PUBLISHED
+    }
 }
 
 /// The source of a dead letter, and the numbers of its `ackset::Sending`.
@@ -98,7 +129,7 @@ impl MessageMeta {
         has_fact.then_some(Fact { offset, priority, not_before, expires_at })
     }
 
-    fn write(&self, out: &mut BytesMut) {
+    fn write(&self, version: u16, out: &mut BytesMut) {
         let field = |bit: u8, there: bool| if there { bit } else { 0 };
         let fields = field(PRIORITY, self.priority.is_some())
             | field(NOT_BEFORE, self.not_before.is_some())
@@ -125,9 +156,12 @@ impl MessageMeta {
         }
         self.id.into_iter().for_each(|id| write_id(id, out));
         self.transaction.into_iter().for_each(|step| write_step(step, out));
+        if version >= WITH_WHOLE_BATCHES {
+            write_whole_batch(self.whole_batch, out);
+        }
     }
 
-    fn read(bytes: &mut &[u8]) -> Option<Self> {
+    fn read(bytes: &mut &[u8], version: u16) -> Option<Self> {
         let ordinal = u16::from_le_bytes(take(bytes)?);
         let [fields] = take(bytes)?;
         let mut meta = MessageMeta { ordinal, surplus: fields & SURPLUS != 0, ..MessageMeta::default() };
@@ -156,6 +190,12 @@ impl MessageMeta {
         }
         if fields & TRANSACTION != 0 {
             meta.transaction = Some(read_step(bytes)?);
+        }
+        if version >= WITH_WHOLE_BATCHES {
+            let [kind] = take(bytes)?;
+            if kind != 0 {
+                meta.whole_batch = Some(read_whole_batch(kind, bytes)?);
+            }
         }
         Some(meta)
     }
@@ -232,6 +272,24 @@ fn read_step(bytes: &mut &[u8]) -> Option<Step> {
     Some(Step::End(End { number, outcome, next_epoch: i16::from_le_bytes(take(bytes)?) }))
 }
 
+/// Kind u8, which is 0 for none; then surplus u32 from kind 1 on, and expires_at i64 in kind 2.
+fn write_whole_batch(whole_batch: Option<WholeBatch>, out: &mut BytesMut) {
+    let Some(WholeBatch { expires_at, surplus }) = whole_batch else { return out.put_u8(0) };
+    out.put_u8(if expires_at.is_some() { 2 } else { 1 });
+    out.put_u32_le(surplus);
+    expires_at.into_iter().for_each(|time| out.put_i64_le(time));
+}
+
+fn read_whole_batch(kind: u8, bytes: &mut &[u8]) -> Option<WholeBatch> {
+    let surplus = u32::from_le_bytes(take(bytes)?);
+    let expires_at = match kind {
+        1 => None,
+        2 => Some(i64::from_le_bytes(take(bytes)?)),
+        _ => return None,
+    };
+    Some(WholeBatch { expires_at, surplus })
+}
+
 fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     let (first, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
@@ -239,10 +297,10 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 /// Decodes the metadata of an entry with `batches` batches; `None` if it is malformed.
-fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
+fn read_all(mut bytes: &[u8], version: u16, batches: usize) -> Option<Vec<MessageMeta>> {
     let mut metas: Vec<MessageMeta> = Vec::with_capacity(batches.min(bytes.len()));
     while !bytes.is_empty() {
-        let meta = MessageMeta::read(&mut bytes)?;
+        let meta = MessageMeta::read(&mut bytes, version)?;
         let in_order = metas.last().is_none_or(|last| last.ordinal < meta.ordinal);
         if !in_order || meta.ordinal as usize >= batches {
             return None;
@@ -254,6 +312,7 @@ fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
 
 fn version_of(metas: &[MessageMeta]) -> u16 {
     let needed = metas.iter().map(|meta| match meta.id {
+        _ if meta.whole_batch.is_some() => WITH_WHOLE_BATCHES,
         _ if meta.once.is_some_and(Once::is_for_resend) => WITH_RESEND_KEYS,
         _ if meta.transaction.is_some() => WITH_TRIMS,
         None => WITH_META,
@@ -268,10 +327,11 @@ impl Payload {
     /// batch. It takes one part, so there must be fewer batches than [`crate::limits::BATCHES_PER_ENTRY_MAX`].
     pub fn append_queue(leader_ts: i64, flags: Flags, mut batches: Vec<Bytes>, metas: &[MessageMeta]) -> Self {
         debug_assert!(metas.is_sorted_by(|a, b| a.ordinal < b.ordinal), "{metas:?}");
+        let version = version_of(metas);
         let mut part = BytesMut::new();
-        metas.iter().for_each(|meta| meta.write(&mut part));
+        metas.iter().for_each(|meta| meta.write(version, &mut part));
         batches.push(part.freeze());
-        Self::encode_version(Tag::Append, version_of(metas), flags, leader_ts, batches)
+        Self::encode_version(Tag::Append, version, flags, leader_ts, batches)
     }
 
     /// Like [`Self::append_queue`], for the batches that a migration has copied.
@@ -279,7 +339,7 @@ impl Payload {
         let mut part = BytesMut::new();
         part.put_u64_le(placement.epoch);
         part.put_i64_le(placement.from);
-        metas.iter().for_each(|meta| meta.write(&mut part));
+        metas.iter().for_each(|meta| meta.write(PLACED, &mut part));
         batches.push(part.freeze());
         Self::encode_version(Tag::Append, PLACED, Flags::default(), leader_ts, batches)
     }
@@ -288,9 +348,10 @@ impl Payload {
     pub(crate) fn appended(&self, header: &Header) -> Option<Appended<'_>> {
         match (header.tag, header.version) {
             (Tag::Append, 0) => Some(Appended { batches: &self.body, metas: Vec::new(), placement: None }),
-            (Tag::Append, WITH_META..=WITH_RESEND_KEYS) => {
+            (Tag::Append, WITH_META..=WITH_RESEND_KEYS | WITH_WHOLE_BATCHES) => {
                 let (metas, batches) = self.body.split_last()?;
-                let metas = read_all(metas, batches.len()).filter(|metas| version_of(metas) <= header.version)?;
+                let metas = read_all(metas, header.version, batches.len());
+                let metas = metas.filter(|metas| version_of(metas) <= header.version)?;
                 Some(Appended { batches, metas, placement: None })
             }
             (Tag::Append, PLACED) => {
@@ -298,7 +359,7 @@ impl Payload {
                 let mut rest = &last[..];
                 let epoch = u64::from_le_bytes(take(&mut rest)?);
                 let from = i64::from_le_bytes(take(&mut rest)?);
-                let metas = read_all(rest, batches.len())?;
+                let metas = read_all(rest, PLACED, batches.len())?;
                 Some(Appended { batches, metas, placement: Some(Placement { epoch, from }) })
             }
             _ => None,
@@ -336,6 +397,7 @@ mod tests {
             surplus: true,
             id: None,
             transaction: None,
+            whole_batch: None,
         };
         let payload = payload(2, &[all]);
         let want = "0100 3f 03 0201000000000000 ffffffffffffffff 06040000 07000000 0900000000000000 0800000000000000 \
@@ -344,6 +406,23 @@ mod tests {
         assert_eq!(hex, want.replace(' ', ""));
         assert_eq!(payload.header().unwrap().version, 1);
         assert_eq!(notes_of(&payload), Some(vec![all]));
+    }
+
+    #[test]
+    fn golden_notes_of_whole_batches() {
+        let whole = |ordinal, expires_at, surplus| MessageMeta {
+            ordinal,
+            whole_batch: Some(WholeBatch { expires_at, surplus }),
+            ..MessageMeta::default()
+        };
+        let metas =
+            [MessageMeta { priority: Some(3), ..MessageMeta::default() }, whole(1, None, 5), whole(2, Some(258), 0)];
+        let payload = payload(3, &metas);
+        let want = "0000 01 03 00 0100 00 01 05000000 0200 00 02 00000000 0201000000000000";
+        let hex: String = payload.body[3].iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, want.replace(' ', ""));
+        assert_eq!(payload.header().unwrap().version, 6);
+        assert_eq!(notes_of(&payload), Some(metas.to_vec()));
     }
 
     #[test]
@@ -376,9 +455,10 @@ mod tests {
 
         #[test]
         fn noise_is_rejected_or_comes_back_the_same(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
-            if let Some(metas) = read_all(&bytes, 1 << 16) {
+            for version in [WITH_RESEND_KEYS, WITH_WHOLE_BATCHES] {
+                let Some(metas) = read_all(&bytes, version, 1 << 16) else { continue };
                 let mut again = BytesMut::new();
-                metas.iter().for_each(|meta| meta.write(&mut again));
+                metas.iter().for_each(|meta| meta.write(version, &mut again));
                 prop_assert_eq!(&again[..], &bytes[..]);
             }
         }

@@ -4,6 +4,7 @@
 mod placed;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::entries::EntryStart;
 use super::{DeadBatch, DeadReason, NO_TIMESTAMP, Out, PartitionMachine, Reply, Write};
@@ -11,8 +12,8 @@ use crate::append::{AppendError, AppendReply};
 use crate::apply::At;
 use crate::check;
 use crate::command::{Flags, Header, Payload};
-use crate::cursor::MessageMeta;
 use crate::cursor::ackset::{Fact, Ranges};
+use crate::cursor::{MessageMeta, WholeBatch};
 use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
 use crate::producer::SequenceCheck;
@@ -42,6 +43,10 @@ struct Appending {
     facts: Vec<Fact>,
     /// Offset ranges of the messages that overflow their queue.
     surplus: Vec<(i64, i64)>,
+    /// The offsets of the producers' batches to which a queue's TTL or length limit applies.
+    whole_batches: Vec<(Range<i64>, WholeBatch)>,
+    /// The memory that those batches need in a cursor, counted in messages.
+    batch_room: usize,
     /// Offset ranges of the markers and of a mirror's gaps, which are no messages.
     markers: Vec<(i64, i64)>,
     /// Offset ranges of the records that the filter of a named cursor does not pass.
@@ -128,11 +133,16 @@ impl PartitionMachine {
         if let SequenceCheck::Duplicate { base_offset } = sequence {
             return Ok(Judgement::Duplicate { base_offset });
         }
-        let pending = entry.facts.len() + entry.surplus.len();
+        let pending = entry.facts.len() + entry.surplus.len() + entry.batch_room;
         if let Some(meta) = meta
             && self.cursors.is_known(at, meta, pending)?
         {
             return Ok(Judgement::Duplicate { base_offset: -1 });
+        }
+        if let Some(whole_batch) = meta.and_then(|meta| meta.whole_batch)
+            && !self.cursors.have_room(whole_batch, facts.record_count, pending)
+        {
+            return Err(AppendError::QueueFull);
         }
 
         if meta.is_some_and(|meta| meta.id.is_some() && meta.once.is_some()) && self.room() == 0 {
@@ -221,6 +231,10 @@ impl PartitionMachine {
             if meta.surplus {
                 entry.surplus.push((base_offset, base_offset + 1));
             }
+            if let Some(whole_batch) = meta.whole_batch {
+                entry.whole_batches.push((base_offset..self.state.next_offset, whole_batch));
+                entry.batch_room += whole_batch.room_needed(facts.record_count);
+            }
             if let Some(Step::Begin(begin)) = meta.transaction {
                 self.transactions.begin(&mut self.producers, at, facts, base_offset, begin, out);
             }
@@ -288,6 +302,9 @@ impl PartitionMachine {
         out.writes.extend(evicted);
         if self.state.next_offset > entry.start.base_offset {
             self.cursors.publish(at, self.state.next_offset, &entry.facts, out);
+            for (offsets, whole_batch) in entry.whole_batches {
+                self.cursors.limit_batch(at, offsets.start, offsets.end, whole_batch, out);
+            }
             self.cursors.reject_surplus(at, entry.surplus, out);
             if !entry.markers.is_empty() {
                 self.cursors.settle_gaps(at, &entry.markers, out);

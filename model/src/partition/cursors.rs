@@ -11,7 +11,7 @@ use crate::cursor::ackset::{
     AckSet, AckSetRejection, Command, Config, CursorId, Fact, Inbox, Key, Ranges, Reason, Reply, Row, Settlement,
     Taking, Value, Verdict,
 };
-use crate::cursor::{Batch, CursorCommand, CursorRejection, DeadLetterMeta, MessageMeta, Once, Recent};
+use crate::cursor::{Batch, CursorCommand, CursorRejection, DeadLetterMeta, MessageMeta, Once, Recent, WholeBatch};
 use crate::invariants::InvariantId;
 use crate::planted::{self, Bug};
 use crate::stream::Extent;
@@ -51,6 +51,11 @@ impl Cursors {
         }
         let full = meta.needs_room() && self.open.values().any(|cursor| cursor.has_room(pending + 1).is_err());
         if full { Err(AppendError::QueueFull) } else { Ok(false) }
+    }
+
+    /// Whether every cursor has memory for a producer's batch of `records`, after `pending` other messages.
+    pub(super) fn have_room(&self, whole_batch: WholeBatch, records: i32, pending: usize) -> bool {
+        self.open.values().all(|cursor| whole_batch.fits(records, cursor, pending))
     }
 
     /// Records the dead-letter number and the deduplication key of an appended message. Returns the keys that are
@@ -114,6 +119,22 @@ impl Cursors {
     pub(super) fn reject_surplus(&mut self, at: At, surplus: Vec<(i64, i64)>, out: &mut Out) {
         if !surplus.is_empty() {
             self.settle_all(at, Verdict::Reject(Reason::Overflow), surplus, out);
+        }
+    }
+
+    /// Applies a queue's TTL and length limit to the new records `from..to` of a producer's batch. [`Self::have_room`]
+    /// has checked that they fit.
+    pub(super) fn limit_batch(&mut self, at: At, from: i64, to: i64, whole_batch: WholeBatch, out: &mut Out) {
+        let kept_end = (to - i64::from(whole_batch.surplus)).max(from);
+        if let Some(time) = whole_batch.expires_at {
+            for (number, cursor) in &mut self.open {
+                let mut rows = Vec::new();
+                cursor.expire_at(from, kept_end, time, &mut rows);
+                written(*number, rows, out);
+            }
+        }
+        if kept_end < to {
+            self.settle_all(at, Verdict::Reject(Reason::Overflow), [(kept_end, to)], out);
         }
     }
 

@@ -18,6 +18,7 @@ use crate::components::{LogComponents, LogRegistry};
 use crate::dead_letters::send_cursor_dead_letters;
 use crate::proposer::Proposer;
 use crate::queue::leader::Leader;
+use crate::queue::leader::append::produced;
 use crate::served_log::{CURSOR, ServedLog, commit};
 use crate::{Delivery, Inner, MISSING_QUEUE_TIMEOUT, Topology};
 
@@ -93,6 +94,7 @@ impl Delivery {
                 () = news.run() => {}
                 () = index.run_indexer(indexing) => {}
                 () = check_after_changes(&components) => {}
+                () = produced::admit(log) => {}
             }
         };
         (registration, Box::pin(loops))

@@ -13,7 +13,8 @@
 //! 1. `publication.rs` in `node_queues` checks and routes a message. `gateway.rs` hands it to the link of each target
 //!    queue, and `gateway/link.rs` sends it to the leader in a `Publish`. Several requests can be in flight, and
 //!    `pipelines.rs` keeps them in order.
-//! 2. `leader/append.rs` appends the message as a record. The publisher's confirm follows the commit.
+//! 2. `leader/append.rs` appends the message as a record. The publisher's confirm follows the commit. A Kafka
+//!    producer's batch gets the queue's TTL and length limit in `leader/append/produced.rs`.
 //! 3. The loop in `leader.rs` picks a consumer with free credit (`leader/deliver.rs`), and pushes the message to that
 //!    consumer's gateway (`leader/push.rs`).
 //! 4. The gateway records the message as held (`gateway/state.rs`), and forwards it to the protocol

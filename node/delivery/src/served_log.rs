@@ -35,6 +35,7 @@ use crate::key_order::budget::FullWindows;
 use crate::page::Fetched;
 use crate::proposals::{ProposalQueue, Result};
 use crate::queue::handle::{Command as QueueCommand, QueueHandle};
+use crate::queue::leader::stats::Length;
 use crate::records::Visibility;
 
 /// The longest time for which the leader holds a long poll before responding. Must stay below the 5 s after which a
@@ -118,6 +119,9 @@ impl ServedLog {
             }
             differ
         });
+        if restricts_producers(&self.rules()) {
+            self.local.inbox().hold_produced();
+        }
     }
 
     pub(crate) fn watch_rules(&self) -> watch::Receiver<Arc<Arguments>> {
@@ -211,6 +215,11 @@ impl ServedLog {
     pub(crate) fn wall_ms(&self) -> i64 {
         self.context.clock().wall_ms()
     }
+}
+
+/// Returns whether the leader must admit each batch of a producer. A `drop-head` limit acts only after the append.
+pub(crate) fn restricts_producers(rules: &Arguments) -> bool {
+    rules.message_ttl_ms.is_some() || Length::rejected_beyond(rules).is_some()
 }
 
 /// Returns the range of the log that `cursor` may read. The range ends at the last stable offset, except for a share

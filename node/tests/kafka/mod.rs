@@ -13,6 +13,7 @@ pub mod login;
 mod metadata;
 mod migration;
 mod produce;
+mod queues;
 mod quotas;
 mod racks;
 mod reassign;

@@ -64,6 +64,29 @@ impl Times {
         });
     }
 
+    /// Sets or replaces the times of from..to, with one edit for each block.
+    pub(super) fn insert_range(&mut self, from: i64, to: i64, time: i64) {
+        if from >= to {
+            return;
+        }
+        for key in from >> BLOCK_BITS..=(to - 1) >> BLOCK_BITS {
+            self.edit(key, |block, base| {
+                let first = (from - base).max(0);
+                let end = (to - base).min(1 << BLOCK_BITS);
+                let place = |low| block.place(low).unwrap_or_else(|place| place);
+                let replaced = place(first)..place(end);
+                block.lows.splice(replaced.clone(), first as u16..end as u16);
+                block.times.splice(replaced, std::iter::repeat_n(time, (end - first) as usize));
+                true
+            });
+        }
+    }
+
+    /// The most that the times of `count` consecutive offsets add to [`Self::bytes`].
+    pub(crate) fn bytes_of_range(count: usize) -> usize {
+        ((count >> BLOCK_BITS) + 2) * BLOCK_BYTES + count * TIME_BYTES
+    }
+
     /// Forgets the times of from..to.
     pub fn remove(&mut self, from: i64, to: i64) {
         if from >= to {
@@ -245,6 +268,11 @@ mod tests {
                 if kind == 0 {
                     times.remove(offset, offset + length);
                     plain.retain(|held, _| !(offset..offset + length).contains(held));
+                } else if kind == 1 {
+                    let bytes_max = times.bytes() + Times::bytes_of_range(length as usize);
+                    times.insert_range(offset, offset + length, time);
+                    plain.extend((offset..offset + length).map(|offset| (offset, time)));
+                    prop_assert!(times.bytes() <= bytes_max);
                 } else {
                     times.insert(offset, time);
                     plain.insert(offset, time);

@@ -224,6 +224,37 @@ fn a_full_cursor_takes_what_says_nothing_of_itself() {
     assert!(log.machine.cursor(0).unwrap().bytes() <= limits::CURSOR_BYTES_MAX);
 }
 
+fn produce(log: &mut Log, records: i32, whole_batch: WholeBatch) -> Replied {
+    let meta = MessageMeta { whole_batch: Some(whole_batch), ..MessageMeta::default() };
+    let batches = vec![sample_batch(&sample_facts(records, 0), 0)];
+    log.apply(Payload::append_queue(log.now, Flags::KAFKA, batches, &[meta])).0
+}
+
+#[test]
+fn every_record_of_a_batch_expires_and_its_surplus_is_dead() {
+    let mut log = log();
+    open(&mut log, 0, Config { dead_letters: true, ..Config::default() }).unwrap();
+    publish(&mut log, &[], 1);
+    let whole_batch = WholeBatch { expires_at: Some(5_000), surplus: 2 };
+    assert_eq!(produce(&mut log, 1_030, whole_batch), Replied::Append(vec![ok(1)]));
+
+    let cursor = log.machine.cursor(0).unwrap();
+    let timed: Vec<i64> = (0..1_031).filter(|offset| cursor.expires_at(*offset) == Some(5_000)).collect();
+    assert_eq!(timed, Vec::from_iter(1..1_029));
+    assert_eq!(Vec::from_iter(cursor.unresolved()), [1_029, 1_030]);
+    assert_eq!(log.restored(), log.machine);
+}
+
+#[test]
+fn a_batch_that_does_not_fit_into_the_cursor_takes_no_offset() {
+    let mut log = log();
+    open(&mut log, 0, Config { dead_letters: true, ..Config::default() }).unwrap();
+    let full = Replied::Append(vec![AppendReply::Err(AppendError::QueueFull)]);
+    assert_eq!(produce(&mut log, 7_500_000, WholeBatch { expires_at: Some(5_000), surplus: 0 }), full);
+    assert_eq!(produce(&mut log, 70_000, WholeBatch { expires_at: None, surplus: 70_000 }), full);
+    assert_eq!(log.machine.next_offset(), 0);
+}
+
 #[test]
 fn an_undecodable_entry_changes_nothing() {
     let mut log = log();
@@ -235,7 +266,7 @@ fn an_undecodable_entry_changes_nothing() {
     };
     assert_eq!(log.apply(hostile(&[0, 0], 1)).0, Replied::Dead(DeadReason::Body));
     assert_eq!(log.apply(hostile(&[9, 0, 0], 1)).0, Replied::Dead(DeadReason::Body));
-    assert_eq!(log.apply(hostile(&[], 6)).0, Replied::Dead(DeadReason::Header("version 6".into())));
+    assert_eq!(log.apply(hostile(&[], 7)).0, Replied::Dead(DeadReason::Header("version 7".into())));
     let undecoded = Payload::command(Tag::CursorBatch, 0, Bytes::from_static(b"junk"));
     assert_eq!(log.apply(undecoded).0, Replied::Dead(DeadReason::Body));
     assert_eq!((log.machine.next_offset(), log.machine.cursor(0).cloned()), (0, before));

@@ -1,6 +1,9 @@
 //! The queue of appends in front of a partition actor. Bounded in bytes by the admission that every job carries.
 //! Invariant: jobs leave in arrival order. The actor is woken by the first job, and again when the queued bytes reach
 //! the threshold that it has set, or a marker arrives.
+//!
+//! While the partition is a queue with a TTL or a limit that rejects publishes, producers' jobs are *held* in a second
+//! list. The queue's leader takes them from there in order, and pushes those that it admits.
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -9,7 +12,7 @@ use model::cursor::MessageMeta;
 use model::machine::AppendError;
 use model::transaction::Step;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::budget::Admission;
 use super::chain::ChainGuard;
@@ -18,7 +21,7 @@ use super::chain::ChainGuard;
 pub struct AppendJob {
     /// Verified batches.
     pub batches: Vec<Bytes>,
-    /// The metadata of the first batch, if that is a queue message, or begins or ends a transaction.
+    /// The metadata of the first batch, if that goes to a queue, or begins or ends a transaction.
     pub note: Option<MessageMeta>,
     /// Stamp the leader's time on each batch (`message.timestamp.type=LogAppendTime`).
     pub stamp: bool,
@@ -78,6 +81,7 @@ type Signal = Box<dyn Fn(WakeReason) + Send + Sync>;
 #[derive(Default)]
 pub struct Inbox {
     inner: Mutex<Inner>,
+    has_held: Notify,
 }
 
 #[derive(Default)]
@@ -90,21 +94,55 @@ struct Inner {
     wanted: usize,
     signalled: bool,
     signal: Option<Signal>,
+    /// Whether producers' jobs go to `held`, which is empty otherwise.
+    is_holding: bool,
+    held: VecDeque<AppendJob>,
 }
 
 impl Inbox {
     /// Queues a job. Wakes the actor if it has not been signalled yet, or if the job reaches the threshold.
     pub fn push(&self, job: AppendJob) {
+        self.inner.lock().push(job);
+    }
+
+    /// As [`Self::push`] for a producer's job, which is held if a queue's leader must admit it first.
+    pub fn push_produced(&self, job: AppendJob) {
         let mut inner = self.inner.lock();
-        let before = inner.bytes;
-        let is_marker = job.is_marker();
-        inner.markers += usize::from(is_marker);
-        inner.bytes += job.bytes;
-        inner.jobs.push_back(job);
-        if is_marker || (before < inner.wanted && inner.bytes >= inner.wanted) {
-            inner.signalled = false;
+        if inner.is_holding {
+            inner.held.push_back(job);
+            self.has_held.notify_one();
+        } else {
+            inner.push(job);
         }
-        inner.wake();
+    }
+
+    /// Holds the producers' jobs from this call on.
+    pub fn hold_produced(&self) {
+        self.inner.lock().is_holding = true;
+    }
+
+    /// Waits until a job may be held.
+    pub async fn until_held(&self) {
+        self.has_held.notified().await;
+    }
+
+    /// Takes the held jobs. If there are none, stops holding unless `must_hold` returns true. The caller has then dealt
+    /// with all earlier jobs, so no later job overtakes them.
+    pub fn take_held(&self, must_hold: impl FnOnce() -> bool) -> VecDeque<AppendJob> {
+        let mut inner = self.inner.lock();
+        if inner.held.is_empty() && !must_hold() {
+            inner.is_holding = false;
+        }
+        std::mem::take(&mut inner.held)
+    }
+
+    /// Stops holding, and queues the held jobs as they are.
+    pub fn release_held(&self) {
+        let mut inner = self.inner.lock();
+        inner.is_holding = false;
+        for job in std::mem::take(&mut inner.held) {
+            inner.push(job);
+        }
     }
 
     /// Sets how the actor is woken, and wakes it if jobs wait already.
@@ -163,13 +201,27 @@ impl Inbox {
         taken
     }
 
-    /// Takes everything.
+    /// Takes everything, including the held jobs.
     pub fn drain(&self) -> Vec<AppendJob> {
-        self.take(usize::MAX, usize::MAX)
+        let mut jobs = self.take(usize::MAX, usize::MAX);
+        jobs.extend(std::mem::take(&mut self.inner.lock().held));
+        jobs
     }
 }
 
 impl Inner {
+    fn push(&mut self, job: AppendJob) {
+        let before = self.bytes;
+        let is_marker = job.is_marker();
+        self.markers += usize::from(is_marker);
+        self.bytes += job.bytes;
+        self.jobs.push_back(job);
+        if is_marker || (before < self.wanted && self.bytes >= self.wanted) {
+            self.signalled = false;
+        }
+        self.wake();
+    }
+
     fn wake(&mut self) {
         if !self.signalled
             && let Some(signal) = &self.signal
@@ -202,6 +254,26 @@ mod tests {
             chain: ChainGuard::default(),
             reply: oneshot::channel().0,
         }
+    }
+
+    #[test]
+    fn a_producers_job_never_overtakes_a_held_one() {
+        let inbox = Inbox::default();
+        let take_held = || Vec::from_iter(inbox.take_held(|| false).iter().map(|job| job.bytes));
+        inbox.hold_produced();
+        inbox.push_produced(job(1));
+        assert_eq!(take_held(), [1]);
+        inbox.push_produced(job(2));
+        assert_eq!(take_held(), [2], "the first job may still wait for its admission");
+        assert!(take_held().is_empty() && inbox.is_empty());
+
+        inbox.push_produced(job(3));
+        inbox.hold_produced();
+        inbox.push_produced(job(4));
+        inbox.push(job(5));
+        inbox.release_held();
+        inbox.push_produced(job(6));
+        assert_eq!(Vec::from_iter(inbox.drain().iter().map(|job| job.bytes)), [3, 5, 4, 6]);
     }
 
     #[test]

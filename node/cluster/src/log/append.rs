@@ -1,6 +1,6 @@
 //! Append: from a caller's batches to the inbox of the partition's actor, and the outcome back.
-//! Invariants: only markers enter an inbox without the checks of `enqueue`. A job is queued before `append` returns, so
-//! a caller's appends keep their order.
+//! Invariants: only markers enter an inbox without the checks of `checked_job`. A job is queued before `append`
+//! returns, so a caller's appends keep their order. A queue's leader admits the jobs of `append`, but never a marker.
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -52,7 +52,9 @@ impl Log {
         if request.begin.is_some() {
             check_aborted_count(&local, &request.batches, self.0.aborted_max.load(Ordering::Relaxed))?;
         }
-        let outcome = self.enqueue(&local, request.batches, request.begin.map(Step::Begin).map(note_of), None)?;
+        let note = request.begin.map(Step::Begin).map(note_of);
+        let (job, outcome) = checked_job(self, &local, request.batches, note, None)?;
+        local.inbox().push_produced(job);
 
         // The timeout starts with this call, not with the first poll.
         let enqueued_at = Instant::now();
@@ -128,7 +130,7 @@ impl Log {
     }
 
     /// Queues batches for a partition that is led here, if the disks and the node's budget have room for them.
-    /// `note` is the metadata of the first batch.
+    /// `note` is the metadata of the first batch. The caller has applied the rules of the partition's queue.
     #[doc(hidden)]
     pub fn enqueue(
         &self,
@@ -137,26 +139,8 @@ impl Log {
         note: Option<MessageMeta>,
         chain: Option<AppendChain>,
     ) -> Result<Outcome, Error> {
-        if let Some(why) = self.lacks_space(local).filter(|_| !deletions::may_use_reserve(self, local, &batches)) {
-            return Err(Error::Unavailable(why.to_owned()));
-        }
-        if batches.is_empty() || local.shard().is_some() {
-            return Err(Error::Rejected(AppendError::InvalidRecord));
-        }
-
-        let image = self.image();
-        let topic = image.topic_by_id(local.placement().id).ok_or(Error::UnknownPartition)?;
-        check_mirror(self, &image, topic, local)?;
-        let stamp = image.configs().is_log_append_time(topic, Some(self.node_id()));
-
-        let bytes = batches.iter().map(Bytes::len).sum();
-        let admission = self.budget.admit(bytes).ok_or(Error::Busy)?;
-        let queued = self.budget.admitted_bytes();
-        self.metrics.storage.append_bytes_queued.set(i64::try_from(queued).unwrap_or(i64::MAX));
-
-        let (reply, outcome) = oneshot::channel();
-        let chain = ChainGuard::new(chain);
-        local.inbox().push(AppendJob { batches, note, stamp, bytes, admission, chain, reply });
+        let (job, outcome) = checked_job(self, local, batches, note, chain)?;
+        local.inbox().push(job);
         Ok(outcome)
     }
 
@@ -173,6 +157,36 @@ impl Log {
             Refused::Stopped(why) => Error::Unavailable(why),
         }
     }
+}
+
+/// Builds the job for `batches`, if the disks and the node's budget have room for them.
+fn checked_job(
+    log: &Log,
+    local: &LocalPartition,
+    batches: Vec<Bytes>,
+    note: Option<MessageMeta>,
+    chain: Option<AppendChain>,
+) -> Result<(AppendJob, Outcome), Error> {
+    if let Some(why) = log.lacks_space(local).filter(|_| !deletions::may_use_reserve(log, local, &batches)) {
+        return Err(Error::Unavailable(why.to_owned()));
+    }
+    if batches.is_empty() || local.shard().is_some() {
+        return Err(Error::Rejected(AppendError::InvalidRecord));
+    }
+
+    let image = log.image();
+    let topic = image.topic_by_id(local.placement().id).ok_or(Error::UnknownPartition)?;
+    check_mirror(log, &image, topic, local)?;
+    let stamp = image.configs().is_log_append_time(topic, Some(log.node_id()));
+
+    let bytes = batches.iter().map(Bytes::len).sum();
+    let admission = log.budget.admit(bytes).ok_or(Error::Busy)?;
+    let queued = log.budget.admitted_bytes();
+    log.metrics.storage.append_bytes_queued.set(i64::try_from(queued).unwrap_or(i64::MAX));
+
+    let (reply, outcome) = oneshot::channel();
+    let chain = ChainGuard::new(chain);
+    Ok((AppendJob { batches, note, stamp, bytes, admission, chain, reply }, outcome))
 }
 
 /// Ends once an append has waited for [`NO_QUORUM_TIMEOUT`], and no quorum has answered the replica for as long.

@@ -176,6 +176,8 @@ impl Actor for Partition {
                 WakeReason::Delivery => Message::Supervise(Event::DeliveryRequested),
             });
         }));
+        // No producer's batch may pass before `supervise` has found out whether a queue's rules apply to it.
+        self.inbox.hold_produced();
         self.context.router.insert(local.clone());
         let mut state = State {
             local,

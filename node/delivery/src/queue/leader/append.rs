@@ -1,6 +1,6 @@
 //! Appends messages and dead letters on a queue's leader: detects duplicates, checks the length limit, adds metadata
 //! such as priority, delay and expiry, and submits the records to the partition in order. Publishers are confirmed
-//! after the commit.
+//! after the commit. `produced.rs` applies the same TTL and length limit to the batches of Kafka producers.
 //!
 //! A resent message names its *floor*, the lowest offset that its first copy may have. The append fails if the leader
 //! cannot search that far back and no deduplication key covers the message, unless the message allows a duplicate.
@@ -9,6 +9,7 @@
 //! taken what they can. A queue that rejects publishes therefore appends in rounds.
 mod expectations;
 mod headers;
+pub(crate) mod produced;
 mod resends;
 
 use std::collections::VecDeque;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::controller::topology::{LogOperation, Overflow};
+use model::controller::topology::{Arguments, LogOperation, Overflow};
 use model::cursor::{DeadLetterMeta, MessageMeta, Once};
 use model::limits::CURSOR_BYTES_PUBLISHED;
 use model::machine::AppendError;
@@ -80,19 +81,48 @@ impl Room {
             return true;
         }
 
-        let mut length = Length { messages: self.length.messages + 1, ..self.length };
-        // A dead letter that is larger than the limit would be retried forever, so an empty queue accepts it.
-        let is_alone = arrival.letter.is_some() && self.length.messages == 0;
-        if self.max.bytes < u64::MAX {
-            length.bytes += body_sizes(&arrival.batch).iter().map(|(_, bytes)| bytes).sum::<u64>();
-        }
-        if length.exceeds(self.max) && !is_alone {
-            return false;
+        let fitting = self.fitting(&arrival.batch, 1);
+        if fitting.messages == 1 {
+            self.add(fitting);
+            return true;
         }
 
-        self.length = length;
+        // A dead letter that is larger than the limit would be retried forever, so an empty queue accepts it.
+        let is_alone = arrival.letter.is_some() && self.length.messages == 0;
+        if is_alone {
+            self.fill();
+        }
+        is_alone
+    }
+
+    /// Returns the length of the first records of `batch` that fit within the limit. The batch has `records` in all.
+    fn fitting(&self, batch: &Bytes, records: u64) -> Length {
+        let messages = records.min(self.max.messages.saturating_sub(self.length.messages));
+        if messages == 0 || self.max.bytes == u64::MAX {
+            return Length { messages, bytes: 0 };
+        }
+
+        let mut fitting = Length::default();
+        for (_, bytes) in body_sizes(batch) {
+            if fitting.messages == messages || self.length.bytes + fitting.bytes + bytes > self.max.bytes {
+                break;
+            }
+            fitting.messages += 1;
+            fitting.bytes += bytes;
+        }
+        fitting
+    }
+
+    fn add(&mut self, added: Length) {
+        self.length.messages += added.messages;
+        self.length.bytes += added.bytes;
         self.is_upper_bound = true;
-        true
+    }
+
+    /// Records an append that exceeds the limit, after which nothing fits in this round.
+    fn fill(&mut self) {
+        self.length.messages = u64::MAX;
+        self.is_upper_bound = true;
     }
 }
 
@@ -112,13 +142,6 @@ enum Taken {
 }
 
 impl ServedLog {
-    /// Returns the length limit beyond which publishes are rejected, or `None` if the queue has no limit or drops its
-    /// oldest messages instead.
-    fn rejects_beyond(&self) -> Option<Length> {
-        let rules = self.rules();
-        Length::max_of(&rules).filter(|_| rules.overflow != Overflow::DropHead)
-    }
-
     /// Whether a message that the full queue rejects is also dead-lettered (`reject-publish-dlx`).
     fn dead_letters_overflow(&self, options: &PublishOptions) -> bool {
         let arguments = self.rules();
@@ -147,12 +170,8 @@ impl ServedLog {
         let Arrival { options, letter, id, .. } = *arrival;
         let arguments = self.rules();
         let priority = self.queue.spec.priority_max().and_then(|max| Some(options.priority?.min(max)));
-        let delay = options.delay_ms.filter(|delay| *delay > 0);
-        let ttl = arguments.message_ttl_ms.into_iter().chain(options.ttl_ms).min();
-        let ttl = ttl.map(|ttl| if delay.is_some() { ttl.max(DELAYED_TTL_MS_MIN) } else { ttl });
-        let ttl = ttl.map(|ttl| if planted::is(Bug::ExpiryEarly) { ttl / 2 } else { ttl });
-        let not_before = delay.map(|delay| now_ms.saturating_add(delay));
-        let expires_at = ttl.map(|ttl| not_before.unwrap_or(now_ms).saturating_add(ttl.max(0)));
+        let not_before = options.delay_ms.filter(|delay| *delay > 0).map(|delay| now_ms.saturating_add(delay));
+        let expires_at = expiry_time(&arguments, options.ttl_ms, not_before, now_ms);
         let window = options.key.filter(|_| letter.is_none()).and_then(|_| match id {
             Some(WantedId::NextIf(_)) if planted::is(Bug::ResendJudgedAnew) => None,
             Some(WantedId::NextIf(_)) => self.local.raft().partition(|machine| machine.stream().limits().window_ms),
@@ -170,17 +189,7 @@ impl ServedLog {
             }
         });
         let id = id.map(|id| self.needed_of(id));
-        MessageMeta {
-            ordinal: 0,
-            priority,
-            not_before,
-            expires_at,
-            letter,
-            once,
-            surplus: false,
-            id,
-            transaction: None,
-        }
+        MessageMeta { priority, not_before, expires_at, letter, once, id, ..MessageMeta::default() }
     }
 
     /// Appends messages to a queue that this node leads, and yields one outcome per message after the commit. Even a
@@ -211,7 +220,7 @@ impl ServedLog {
     }
 
     fn append_all(self: Arc<Self>, arrivals: VecDeque<Arrival>) -> Appending {
-        if let Some(max) = self.rejects_beyond() {
+        if let Some(max) = Length::rejected_beyond(&self.rules()) {
             return Appending { is_submitted: false, outcomes: Box::pin(self.append_within(arrivals, max)) };
         }
 
@@ -320,6 +329,15 @@ impl ServedLog {
             Err(error) => Err(Unpublished::Failed(error.to_string())),
         }
     }
+}
+
+/// Returns when a message that arrives at `now_ms` expires, by the queue's TTL and by its own `ttl_ms`. The TTL of a
+/// delayed message counts from `not_before`.
+fn expiry_time(rules: &Arguments, ttl_ms: Option<i64>, not_before: Option<i64>, now_ms: i64) -> Option<i64> {
+    let ttl = rules.message_ttl_ms.into_iter().chain(ttl_ms).min()?;
+    let ttl = if not_before.is_some() { ttl.max(DELAYED_TTL_MS_MIN) } else { ttl };
+    let ttl = if planted::is(Bug::ExpiryEarly) { ttl / 2 } else { ttl };
+    Some(not_before.unwrap_or(now_ms).saturating_add(ttl.max(0)))
 }
 
 /// Whether the sender will send the message again, so that no later message may overtake it.

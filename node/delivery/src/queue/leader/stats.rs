@@ -4,7 +4,7 @@
 //! neither wakes the loop nor counts as a use of the queue for `x-expires`.
 use std::time::Duration;
 
-use model::controller::topology::Arguments;
+use model::controller::topology::{Arguments, Overflow};
 use model::cursor::ackset::AckSet;
 use node_peer::rpc::channels::ConsumerKey;
 use node_peer::rpc::queues::{QueueCounts, QueueTraffic};
@@ -25,6 +25,12 @@ impl Length {
         rules.max_length.or(rules.max_length_bytes)?;
         let bound = |limit: Option<i64>| limit.map_or(u64::MAX, i64::unsigned_abs);
         Some(Self { messages: bound(rules.max_length), bytes: bound(rules.max_length_bytes) })
+    }
+
+    /// Returns the limits beyond which publishes are rejected, or `None` if the queue has no limit or drops its oldest
+    /// messages instead.
+    pub(crate) fn rejected_beyond(rules: &Arguments) -> Option<Self> {
+        Self::max_of(rules).filter(|_| rules.overflow != Overflow::DropHead)
     }
 
     pub(crate) fn exceeds(self, max: Self) -> bool {

@@ -83,7 +83,7 @@ impl Partition {
         }
 
         state.tasks.delivery = None;
-        let Some(queue) = queue else { return };
+        let Some(queue) = queue else { return self.inbox.release_held() };
         let queues = &self.handles.queues;
         let (log, loops) = queues.delivery().build_loops(Arc::new(queues.clone()), state.local.clone(), queue);
         let task = self.start_task(myself, "queue leader", loops, DELIVERY_RESTART_DELAY, Event::DeliveryEnded);
