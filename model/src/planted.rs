@@ -131,6 +131,7 @@ bugs! {
     AcceptedBeforeCommit = "a named cursor's acknowledgement is answered when the leader has heard it, before it is committed",
     AckOvertakesAdd = "an XACK runs beside the XADDs before it (a job that is moved to a retry stream is in neither)",
     UnreadCountsAsAcknowledged = "a deletion with ACKED spares only pending entries (a slower group never gets the entry)",
+    RemovedRecordsFetched = "a Kafka fetch serves a stream's batches as stored (a deleted entry stays readable)",
     IdleUnconfirmed = "a leader says that there is nothing to trim or to take without asking a quorum whether it still leads",
     OpenRecordMissing = "a record of an open transaction counts as missing, so its queue settles it (a committed job is lost)",
     PublishOvertakes = "a leader appends a pipelined request whose predecessor it has refused (the messages of a channel change their order)",

@@ -5,6 +5,7 @@
 //! maximum timestamp is corrected. `append` queues them within a byte budget, and `node_server::actors::partition`
 //! merges the waiting batches into one entry. The actor holds batches back while the quorum does not respond. `read`
 //! returns committed batches, and `wake` waits for new ones. `racks` lets a follower serve the consumers in its rack.
+//! Every read of a stream leaves out the records that the stream has removed (`removed`).
 //!
 //! Invariant: the appends of one caller to one partition are proposed in the order of the calls.
 //!
@@ -40,6 +41,7 @@ pub mod quiesce;
 mod racks;
 mod raw_scan;
 mod read;
+mod removed;
 pub mod retention;
 mod rules;
 mod scan;
@@ -75,6 +77,7 @@ pub use raw_scan::raw_scan_here;
 pub use raw_scan::{RAW_FIELD_BYTES_MAX, read_raw};
 pub use read::bytes_of;
 pub use read::{bounds, placed, placed_in};
+pub use removed::without_removed;
 pub use search::{NoPartition, Search, SearchError, chosen_partitions};
 pub use selection::SKIPPED_BYTES_MAX;
 pub use tail::{FOLLOWED_MAX, Tail};

@@ -78,7 +78,7 @@ pub fn heads(entries: Option<&Entries>) -> &'static [&'static str] {
     }
 }
 
-/// A row for each record, but none for a deleted entry, which a scan of the log still finds.
+/// A row for each record, but none for an entry that was deleted after the scan.
 pub async fn rows(
     request: &Request,
     decoder: &mut RecordDecoder,

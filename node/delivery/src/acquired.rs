@@ -16,7 +16,7 @@ const GROWTH_MAX: usize = 32;
 pub struct Acquired {
     /// The record batches in offset order. They may also contain records that the consumer has not acquired.
     pub batches: Vec<StoredBatch>,
-    /// The acquired ranges in offset order. Every offset in them has a record.
+    /// The acquired ranges in offset order. Every offset in them has a record, unless it was removed just now.
     pub ranges: Vec<AcquiredRange>,
 }
 

@@ -246,7 +246,7 @@ fn of_streams(bug: Bug) -> Option<Recipe> {
         TokenIgnored => Recipe::new(&[Redis], &[NEW_LEADERS, LOST_ANSWERS]),
         AcceptedBeforeCommit | KeyFreedEarly => Recipe::new(&[Redis], &[NEW_LEADERS, DEPOSALS]),
         AckOvertakesAdd => Recipe::new(&[Redis], &[DEATHS, LAGS]),
-        UnreadCountsAsAcknowledged => Recipe::new(&[Redis], &[]),
+        UnreadCountsAsAcknowledged | RemovedRecordsFetched => Recipe::new(&[Redis], &[]),
         IdleUnconfirmed => Recipe::new(&[Redis, Deposed], &[ISOLATION]),
         StampGoesBack => Recipe::new(&[Redis], &[CLOCK_JUMPS, RESTARTS]),
         ExpectationIgnored | SkipRemoves | StretchCutShort | ForwardedForEachMatch => Recipe::new(&[Nats], &[]),

@@ -7,7 +7,7 @@ const { nodes, redis, nats, eventually, becomes, range } = require("./clients");
 const MARKUP = `"'><img/class=injected/src=x>&lt;`;
 const OPEN_TAG = `"'<b&lt;`;
 const PAGES = `streams buckets queues vhosts queue?queue=orders queue?queue=SHOP queue?queue=KV_settings
-  queue?queue=KV_settings&filter=colour records?topic=orders record?topic=orders record?topic=orders&offset=1
+  queue?queue=KV_settings&filter=colour records?topic=orders record?topic=orders record?topic=orders&offset=2
   cursor?stream=orders&cursor=packers cursor?stream=SHOP&cursor=billing exchange?exchange=amq.nats
   delete-queue?queue=KV_settings search?find=s consumers connections`.split(/\s+/);
 let command;
@@ -40,8 +40,8 @@ run({
       await open(path);
       await reloading(async () => assert.deepEqual(cells(await rows(), 0, 2).sort(), entries.toSorted()));
     }
-    await open("record?topic=orders&offset=1");
-    await sees("This entry is deleted");
+    assert.equal((await open("record?topic=orders&offset=1")).status(), 404);
+    await sees("no record at offset 1");
   },
 
   async "a JetStream stream shows subjects, config, messages and consumers"({ page, open, click, rows, sees, card }) {

@@ -16,7 +16,9 @@ use node_base::router::{LocalPartition, Refused};
 use raft::ProposeError;
 use wire::kafka::Batch;
 
-use super::read::bounds;
+use super::read::{Bounds, bounds};
+use super::removed::{Remaining, next_present};
+use super::scan::read_batches;
 use super::types::Step;
 use super::{Isolation, Log, OffsetAt, OffsetSpec};
 use crate::access::{Delete, Permit};
@@ -28,6 +30,8 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The aborted batches that a look for the next record passes. Each report of a lag or an age repeats that look.
 const ABORTED_BYTES_MAX: usize = 4 << 20;
+/// The search for the largest timestamp holds this many bytes of batches at a time.
+const SEARCH_STEP_BYTES: usize = 1 << 20;
 
 impl Log {
     /// Finds the offset at a position.
@@ -108,18 +112,27 @@ impl Log {
         }
     }
 
-    /// The first record with a timestamp of at least `timestamp`.
+    /// The first record with a timestamp of at least `timestamp` that is not removed.
     pub(super) async fn first_from(&self, local: &LocalPartition, timestamp: i64) -> Result<OffsetAt, Error> {
         let begin = local.raft().partition(|machine| machine.offset_for_timestamp(timestamp)).flatten();
-        let Some(begin) = begin else { return Ok(NOTHING) };
+        let Some(mut from) = begin else { return Ok(NOTHING) };
         let bounds = bounds(local)?;
-        let mut found = NOTHING;
-        let look = |batch: LiveBatch| {
-            found = first_in(&batch, timestamp, bounds.log_start).unwrap_or(NOTHING);
-            if found.offset < 0 { Step::Next } else { Step::StopAfter }
-        };
-        self.scan_kept(local, begin, bounds.applied, 0, look).await?;
-        Ok(found)
+        while from < bounds.high_watermark {
+            let mut found = NOTHING;
+            let look = |batch: LiveBatch| {
+                found = first_in(&batch, timestamp, from.max(bounds.log_start)).unwrap_or(NOTHING);
+                if found.offset < 0 { Step::Next } else { Step::StopAfter }
+            };
+            self.scan_kept(local, from, bounds.applied, 0, look).await?;
+            if found.offset < 0 {
+                break;
+            }
+            from = next_present(local, found.offset)?;
+            if from == found.offset {
+                return Ok(found);
+            }
+        }
+        Ok(NOTHING)
     }
 
     /// The timestamp of the first record from `offset` on that is neither a marker nor aborted. After
@@ -151,23 +164,16 @@ impl Log {
         if bounds.log_start == bounds.high_watermark {
             return Ok(NOTHING);
         }
-        let known = local.raft().partition(|machine| machine.max_timestamp()).ok_or(Error::UnknownPartition)?;
-        // Compaction may have dropped the record with the largest timestamp.
-        let kept = known.1 >= bounds.log_start.max(bounds.clean_end);
-        let begin = if kept { known.1 } else { bounds.log_start };
-        let mut best: Option<(i64, LiveBatch)> = None;
-        let look = |batch: LiveBatch| {
-            let newest = Batch::take(&mut batch.bytes.clone()).map_or(i64::MIN, |view| view.header().max_timestamp);
-            let readable = batch.next_offset > bounds.log_start && batch.kind != BatchKind::Marker;
-            if readable && best.as_ref().is_none_or(|(timestamp, _)| newest > *timestamp) {
-                best = Some((newest, batch));
+        let known = local.raft().partition(|machine| machine.max_timestamp());
+        let (largest, batch_offset) = known.ok_or(Error::UnknownPartition)?;
+        // The record with the largest timestamp ever may have been deleted or compacted away.
+        if batch_offset >= bounds.log_start.max(bounds.clean_end) {
+            let found = Box::pin(self.first_from(local, largest)).await?;
+            if found.offset >= 0 {
+                return Ok(found);
             }
-            let done = kept && best.as_ref().is_some_and(|(timestamp, _)| *timestamp >= known.0);
-            if done { Step::StopAfter } else { Step::Next }
-        };
-        self.scan_kept(local, begin, bounds.applied, 0, look).await?;
-        let found = best.and_then(|(timestamp, batch)| first_in(&batch, timestamp, bounds.log_start));
-        Ok(found.unwrap_or(NOTHING))
+        }
+        Box::pin(largest_remaining(self, local, bounds)).await
     }
 
     /// The largest epoch not above `epoch` and the offset at which it ends (OffsetForLeaderEpoch, KIP-279/320);
@@ -251,6 +257,26 @@ fn at(local: &LocalPartition, offset: i64) -> OffsetAt {
     let epoch = local.raft().partition(|machine| machine.epochs().at(offset, machine.extent())).flatten();
     let epoch = epoch.unwrap_or_else(|| local.role().term);
     OffsetAt { offset, timestamp: -1, leader_epoch: crate::epoch_of(epoch) }
+}
+
+/// Searches the whole log for the first record with the largest timestamp. A batch's header tells its largest
+/// timestamp, so only the batches that have lost some of their records are decoded.
+async fn largest_remaining(log: &Log, local: &LocalPartition, bounds: Bounds) -> Result<OffsetAt, Error> {
+    let mut best: Option<(i64, LiveBatch)> = None;
+    let mut from = bounds.log_start;
+    while from < bounds.high_watermark {
+        let batches = read_batches(log, local, from, bounds.applied, SEARCH_STEP_BYTES).await?;
+        let remaining = Remaining::of(local, batches)?;
+        for batch in remaining.batches.into_iter().filter(|batch| batch.kind != BatchKind::Marker) {
+            let largest = Batch::take(&mut batch.bytes.clone()).map_or(i64::MIN, |view| view.header().max_timestamp);
+            if best.as_ref().is_none_or(|(timestamp, _)| largest > *timestamp) {
+                best = Some((largest, batch));
+            }
+        }
+        let Some(end) = remaining.end else { break };
+        from = next_present(local, end)?;
+    }
+    Ok(best.and_then(|(timestamp, batch)| first_in(&batch, timestamp, bounds.log_start)).unwrap_or(NOTHING))
 }
 
 /// The first record of a batch with a timestamp of at least `timestamp`, not below `log_start`. A marker has none.

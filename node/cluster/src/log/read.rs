@@ -1,10 +1,12 @@
 //! Read: committed batches from an offset, straight from the log.
-//! Never returns what is not committed and applied; never decodes a record.
+//! Never returns what is not committed and applied. Decodes a batch only to leave out a stream's removed records.
 use bytes::{Bytes, BytesMut};
+use model::planted::{self, Bug};
 use model::record::LiveBatch;
 use node_base::router::LocalPartition;
 use tokio::time::Instant;
 
+use super::removed::{Remaining, can_remove, gap_batch, next_present};
 use super::selection::{Selected, Selection};
 use super::{Isolation, Log, ReadRequest, ReadResult};
 use crate::Error;
@@ -24,6 +26,8 @@ pub struct Bounds {
     pub applied: u64,
     /// Compaction has moved or dropped the records below this offset.
     pub(crate) clean_end: i64,
+    /// Whether stored batches may hold records that a stream has removed.
+    pub(super) can_remove: bool,
 }
 
 impl Bounds {
@@ -74,10 +78,15 @@ impl Log {
     }
 
     async fn collect(&self, local: &LocalPartition, bounds: Bounds, request: &ReadRequest) -> Result<Selected, Error> {
-        let mut selection = Selection::new(request, bounds.end(request.isolation));
+        let end = bounds.end(request.isolation);
+        let hides_removed = bounds.can_remove && !planted::is(Bug::RemovedRecordsFetched);
+        let from = if hides_removed { next_present(local, request.offset)?.min(end) } else { request.offset };
+
+        let mut selection = Selection::new(request, end);
         let visit = |batch: LiveBatch| selection.visit(batch);
-        let ended = self.scan(local, request.offset, bounds.applied, request.max_bytes, visit).await;
-        let selected = selection.finish();
+        let ended =
+            if from < end { self.scan(local, from, bounds.applied, request.max_bytes, visit).await } else { Ok(None) };
+        let mut selected = selection.finish();
 
         let resume = match ended {
             // The following records were deleted during the read. The next read reports that.
@@ -87,10 +96,31 @@ impl Log {
         if let Some(place) = resume {
             local.remember(place.offset, place.index);
         }
+        if hides_removed {
+            selected = hide_removed(local, request, from, selected)?;
+        }
         local.traffic().fetched_batches.inc_by(selected.batches.len() as u64);
         local.traffic().fetched_bytes.inc_by(bytes_of(&selected.batches) as u64);
         Ok(selected)
     }
+}
+
+/// Leaves the removed records out of the batches that were read from offset `from` on. If no record is left, returns a
+/// batch that moves the reader past the removed ones.
+fn hide_removed(local: &LocalPartition, request: &ReadRequest, from: i64, read: Selected) -> Result<Selected, Error> {
+    let read_end = read.batches.last().map(|last| last.next_offset);
+    let Remaining { mut batches, end } = Remaining::of(local, read.batches)?;
+    // A trim during the read has taken records too, and the reader must learn of that loss.
+    bounds(local)?.containing(request.offset)?;
+
+    let passed = end.unwrap_or(from);
+    if batches.is_empty() && passed > request.offset {
+        let gap = gap_batch(local, request.offset, passed);
+        if request.at_least_one || gap.bytes.len() <= request.max_bytes {
+            batches.push(gap);
+        }
+    }
+    Ok(Selected { batches, skipped_bytes: read.skipped_bytes, is_full: read.is_full || end != read_end })
 }
 
 /// Reads from a leader or a follower. `bounds` must contain the requested offset.
@@ -126,9 +156,10 @@ pub fn bounds(local: &LocalPartition) -> Result<Bounds, Error> {
         last_stable: machine.last_stable_offset(),
         applied: machine.applied().0,
         clean_end: machine.clean().end,
+        can_remove: can_remove(machine),
     });
     // A coordinator shard holds no records, and reads as an empty log.
-    let empty = Bounds { log_start: 0, high_watermark: 0, last_stable: 0, applied: 0, clean_end: 0 };
+    let empty = Bounds { log_start: 0, high_watermark: 0, last_stable: 0, applied: 0, clean_end: 0, can_remove: false };
     read.or_else(|| local.shard().map(|_| empty)).ok_or(Error::UnknownPartition)
 }
 

@@ -147,6 +147,26 @@ impl Log {
     }
 }
 
+/// The batches from offset `from` up to the entry `upto`, ending with the one that exceeds `bytes`. The caller decodes
+/// them afterwards, because a visitor blocks the replica's applies.
+pub(super) async fn read_batches(
+    log: &Log,
+    local: &LocalPartition,
+    from: i64,
+    upto: u64,
+    bytes: usize,
+) -> Result<Vec<LiveBatch>, Error> {
+    let mut batches = Vec::new();
+    let mut stored = 0;
+    let collect = |batch: LiveBatch| {
+        stored += batch.bytes.len();
+        batches.push(batch);
+        if stored < bytes { Step::Next } else { Step::StopAfter }
+    };
+    log.scan_kept(local, from, upto, bytes, collect).await?;
+    Ok(batches)
+}
+
 impl Scan {
     /// Visits the batches in `entries`. Returns whether the scan continues.
     fn walk(

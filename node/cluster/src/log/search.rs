@@ -17,7 +17,9 @@ use tokio::time::Instant;
 use wire::kafka::batch::Record;
 
 use super::read::{bounds, placed};
-use super::{Isolation, Log, Step, StoredBatch};
+use super::removed::{Remaining, next_present};
+use super::scan::read_batches;
+use super::{Isolation, Log};
 use crate::PeerCallError;
 use crate::access::{Permit, Read};
 
@@ -216,26 +218,27 @@ pub(super) async fn scan_records(
     let bounds = bounds(&local).map_err(RemoteError::failed)?;
     let end = bounds.high_watermark;
 
-    // The visitor blocks the replica's applies, so it only collects.
+    let from = next_present(&local, from).map_err(RemoteError::failed)?;
     let mut batches = Vec::new();
-    let mut stored = 0;
-    let collect = |batch: StoredBatch| {
-        stored += batch.bytes.len();
-        batches.push(batch);
-        if stored < SCAN_BYTES { Step::Next } else { Step::StopAfter }
-    };
     if from < end {
-        log.scan_kept(&local, from, bounds.applied, SCAN_BYTES, collect).await.map_err(RemoteError::failed)?;
+        let read = Box::pin(read_batches(log, &local, from, bounds.applied, SCAN_BYTES));
+        batches = read.await.map_err(RemoteError::failed)?;
     }
+    let remaining = if bounds.can_remove {
+        Remaining::of(&local, batches).map_err(RemoteError::failed)?
+    } else {
+        Remaining::all(batches)
+    };
 
     let image = log.image();
     let placement = local.placement();
     let queue = image.queue_of_topic(placement.id).map_or(&*placement.topic, |queue| &queue.name);
     let count = scan.count.min(if scan.in_detail { 1 } else { count_max });
 
-    let mut scanned = Scanned { records: Vec::new(), start: bounds.log_start, next: end, end };
+    let next = remaining.end.unwrap_or(end);
+    let mut scanned = Scanned { records: Vec::new(), start: bounds.log_start, next, end };
     let mut unpacked = 0;
-    for batch in batches {
+    for batch in remaining.batches {
         scanned.next = batch.next_offset;
         let transaction = match batch.kind {
             BatchKind::Data => None,

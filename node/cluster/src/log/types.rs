@@ -69,6 +69,7 @@ pub struct ReadResult {
     /// The partition's leader, with its epoch.
     pub leader: Leader,
     /// Batches in offset order; may be empty at the end of the log. Of a committed read only the last may be aborted.
+    /// If a stream has removed all records that were read, one marker spans their offsets.
     pub batches: Vec<StoredBatch>,
     /// The bytes of the aborted batches that a committed read has passed.
     pub skipped_bytes: usize,

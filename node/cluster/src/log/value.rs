@@ -11,6 +11,7 @@ use node_peer::peer::rejection::RemoteError;
 use node_peer::rpc::requests;
 
 use super::read::{bounds, placed};
+use super::removed::next_present;
 use super::{Log, SearchError, Step, StoredBatch, chosen_partitions};
 use crate::access::{Permit, Read};
 
@@ -54,6 +55,9 @@ impl Log {
             Step::Stop
         };
         self.scan_kept(&local, offset, bounds.applied, 0, keep).await.map_err(RemoteError::failed)?;
+        if next_present(&local, offset).map_err(RemoteError::failed)? != offset {
+            return Ok(None);
+        }
 
         let Some(found) = first.and_then(|batch| record(&placed(&batch), offset)) else { return Ok(None) };
         let value = found.value.unwrap_or_default();

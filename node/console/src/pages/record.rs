@@ -10,7 +10,7 @@ use maud::{Html, html};
 use model::controller::Topic;
 use node_base::config::units::{SeekTo, StartPosition};
 use node_cluster::access::{Permit, Read};
-use node_cluster::log::{LabelledRecord, RecordView, Uncommitted};
+use node_cluster::log::{LabelledRecord, RecordView, SearchError, Uncommitted};
 use node_decode::DecodeError;
 use node_queues::{EntryForm, EntryReport};
 use serde_json::Value;
@@ -58,7 +58,8 @@ pub async fn page(request: &Request) -> Result<Page> {
     let mut has_body = true;
     if let Some(entries) = Entries::of(request, &topic) {
         let found = request.handles.queues.inspection().entries_at(&entries.stream, vec![record.offset]).await?;
-        own_view = entry_card(entries.form, found.get(&record.offset));
+        let entry = found.get(&record.offset).ok_or(SearchError::NoRecord(record.offset))?;
+        own_view = entry_card(entries.form, entry);
         has_body = record.value.is_some();
     }
 
@@ -149,12 +150,7 @@ fn uncommitted(transaction: Option<Uncommitted>) -> Html {
     html! { p.notice.warn { b { "This record's transaction is " (state) "." } " " (effect) } }
 }
 
-fn entry_card(form: EntryForm, entry: Option<&EntryReport>) -> Html {
-    let Some(entry) = entry else {
-        return html! {
-            p.notice.warn { b { "This entry is deleted." } " Only Kafka clients can still read its record." }
-        };
-    };
+fn entry_card(form: EntryForm, entry: &EntryReport) -> Html {
     let (title, id, subject, field) = match form {
         EntryForm::Redis => ("Redis view", "id", "", "field"),
         EntryForm::JetStream => ("NATS view", "sequence", "subject", "header"),

@@ -23,9 +23,6 @@ const ENTRY_BATCHES: usize = 512;
 // An entry also has its metadata, and may have a control batch.
 const _: () = assert!(ENTRY_BATCHES + 2 <= model::limits::BATCHES_PER_ENTRY_MAX);
 
-/// Occupies the last offset of a step that ends in a gap. It belongs to no producer, and every reader skips it.
-const GAP_MARKER: Marker = Marker { producer_id: -1, producer_epoch: -1, is_commit: true, coordinator_epoch: 0 };
-
 pub(super) struct Packer {
     /// Set for a JetStream stream.
     limits: Option<StreamLimits>,
@@ -87,7 +84,7 @@ impl Packer {
         }
         if to > self.end {
             // A timestamp could be later than those of the next records, and would mislead a search by time.
-            let marker = Batch::take(&mut GAP_MARKER.build(NO_TIMESTAMP)).map_err(|error| invalid(to, error))?;
+            let marker = Batch::take(&mut Marker::GAP.build(NO_TIMESTAMP)).map_err(|error| invalid(to, error))?;
             self.batches.push(marker.placed(to - 1, -1));
         }
         self.close_entry();

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Batch, BatchBuilder};
+use super::{Batch, BatchBuilder, BatchHeader};
 use crate::compression::Compression;
 
 /// Version 0, and the type of the control record.
@@ -19,6 +19,16 @@ pub struct Marker {
 }
 
 impl Marker {
+    /// Moves the positions of consumers over offsets without records. It belongs to no producer, and readers skip it.
+    pub const GAP: Self = Self { producer_id: -1, producer_epoch: -1, is_commit: true, coordinator_epoch: 0 };
+
+    /// The batch of [`Self::GAP`], extended over the `count` offsets that follow its record.
+    #[must_use]
+    pub fn before_gap(count: i32) -> Bytes {
+        let batch = Batch::take(&mut Self::GAP.build(0)).expect("a marker is a whole batch");
+        batch.with_header(BatchHeader { last_offset_delta: count, ..batch.header }).bytes
+    }
+
     /// The batch, with base offset 0 and no leader epoch.
     #[must_use]
     pub fn build(&self, timestamp_ms: i64) -> Bytes {

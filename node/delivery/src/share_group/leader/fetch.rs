@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use model::stream::CursorRef;
-use node_peer::rpc::streams::{ByteLimit, TakeRequest, WaiterId};
+use node_cluster::log::without_removed;
+use node_peer::rpc::streams::{ByteLimit, CallError, TakeRequest, WaiterId};
 
 use super::ShareGroupLeader;
 use crate::leases::retired;
@@ -56,8 +57,8 @@ impl ShareGroupLeader {
         Ok(acquired)
     }
 
-    /// Runs up to `TAKES_MAX` takes until one acquires records. Unacquired records are cut from the batches here, in
-    /// the request's task, so that the proposer does not wait for that work.
+    /// Runs up to `TAKES_MAX` takes until one acquires records. Unacquired and removed records are cut from the batches
+    /// here, in the request's task, so that the proposer does not wait for that work.
     async fn take_batches(
         &self,
         which: CursorRef,
@@ -81,7 +82,9 @@ impl ShareGroupLeader {
                 let batches: Vec<Bytes> = acquired.batches.iter().map(|batch| batch.bytes.clone()).collect();
                 self.log.local.traffic().note_fetched(&batches, acquired.count());
                 self.log.records_read.fetch_add(acquired.count() as u64, Ordering::Relaxed);
-                return Ok(acquired.cut());
+                let Acquired { batches, ranges } = acquired.cut();
+                let batches = without_removed(&self.log.local, batches).map_err(|_| CallError::Retry)?;
+                return Ok(Acquired { batches, ranges });
             }
             if page.left == 0 {
                 break;
