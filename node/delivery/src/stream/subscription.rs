@@ -1,12 +1,13 @@
 //! Pushes the records of a stream to an AMQP consumer, which has no cursor. The consumer's position exists only in the
 //! gateway's memory, and an acknowledgement only returns credit. A subscription buffers at most one page in addition to
-//! the consumer's event channel.
+//! the consumer's event channel. If clients can delete single messages from the stream, the subscription buffers
+//! nothing, because a buffered message could be deleted while the consumer has no credit.
 //!
 //! Invariant: the consumer receives each retained offset once and in order, even across leader changes.
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::controller::topology::Queue;
+use model::controller::topology::{LogKind, Queue};
 use node_cluster::access::{Permit, Read};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -142,8 +143,16 @@ impl StreamSubscription {
 
     /// Reads and sends records until the consumer is gone (`Ok`) or a read fails permanently.
     async fn deliver(&mut self) -> Result<(), StreamError> {
+        let kind = self.stream.queue().kind();
+        let has_deletions = matches!(kind, LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket);
         loop {
-            let count = self.credit.borrow().limit.max(READ_AHEAD) as usize;
+            let mut sent_max = usize::MAX;
+            if has_deletions {
+                let Some(free) = self.await_credit().await else { return Ok(()) };
+                sent_max = free;
+            }
+            let read_ahead = self.credit.borrow().limit.max(READ_AHEAD) as usize;
+            let count = if self.filter.is_some() { read_ahead } else { read_ahead.min(sent_max) };
             let span = ReadRange::tail(RangeBound::Offset(self.next), count);
             let Page { entries, rest, seen, .. } = match self.gateway.read(&self.stream, span).await {
                 Err(StreamError::Unavailable(_)) => continue,
@@ -152,13 +161,16 @@ impl StreamSubscription {
 
             // A leader whose log ends before `next` reads from its own end, so skip earlier records and never move
             // `next` backward.
-            let messages = entries.into_iter().filter(|entry| self.wants(entry)).map(delivered).collect();
-            self.next = self.next.max(rest.start);
+            let mut wanted: Vec<StreamEntry> = entries.into_iter().filter(|entry| self.wants(entry)).collect();
+            let first_unsent = wanted.get(sent_max).map(|entry| entry.position.offset);
+            wanted.truncate(sent_max);
+            let messages = wanted.into_iter().map(delivered).collect();
+            self.next = first_unsent.unwrap_or(self.next.max(rest.start));
             if self.send(messages).await.is_none() {
                 return Ok(());
             }
 
-            if rest.is_empty() {
+            if rest.is_empty() && first_unsent.is_none() {
                 self.gateway.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
             } else {
                 // A filter may reject many cached pages in a row, in which case nothing else in this loop yields.
@@ -171,12 +183,17 @@ impl StreamSubscription {
         entry.position.offset >= self.next && self.filter.as_ref().is_none_or(|filter| filter.passes(&entry.record))
     }
 
+    /// Waits until the consumer has credit, and returns how much. Returns `None` if the consumer is gone.
+    async fn await_credit(&mut self) -> Option<usize> {
+        let sent = self.sent;
+        Some(self.credit.wait_for(|credit| credit.free(sent) > 0).await.ok()?.free(sent))
+    }
+
     /// Sends the messages to the consumer, waiting for credit as needed. Returns `None` if the consumer is gone.
     async fn send(&mut self, messages: Vec<Delivered>) -> Option<()> {
         let mut waiting = messages.into_iter();
         while waiting.len() > 0 {
-            let sent = self.sent;
-            let free = self.credit.wait_for(|credit| credit.free(sent) > 0).await.ok()?.free(sent);
+            let free = self.await_credit().await?;
             let some: Vec<Delivered> = waiting.by_ref().take(free).collect();
             self.sent += some.len() as u64;
             self.events.send(QueueEvent::Delivered(some)).await.ok()?;
