@@ -48,6 +48,12 @@ fn every_other_client_works_with_streams_and_whole_programs_go_on_after_a_kill()
 }
 
 #[test]
+#[ignore = "test-all: needs go and java"]
+fn kafka_clients_skip_deleted_entries_and_reach_the_end() {
+    all_pass_on(Options { nodes: 1, redis: true, ..Options::default() }, &["deleted"]);
+}
+
+#[test]
 #[ignore = "test-long: needs redis-server-8.8"]
 fn seeded_sequences_give_the_same_replies_as_on_redis() {
     let program = repository().join("tests/clients/python/redis_sequences.py");

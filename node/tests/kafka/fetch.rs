@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
-use wire::kafka::batch::read_batches;
+use wire::compression::Compression;
+use wire::kafka::batch::{BatchBuilder, read_batches};
 use wire::kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use wire::kafka::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsTopic};
@@ -307,7 +308,7 @@ async fn read_committed_gets_a_list_of_no_transactions() {
     assert_eq!(records(only(&committed)).len(), 6);
 }
 
-async fn list(client: &mut Client, timestamp: i64) -> ListOffsetsPartitionResponse {
+pub async fn list(client: &mut Client, timestamp: i64) -> ListOffsetsPartitionResponse {
     let partitions = vec![ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: Str::from_static(TOPIC), partitions, ..Default::default() }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
@@ -355,14 +356,35 @@ async fn the_current_epoch_ends_at_the_end() {
     assert_eq!((newer.error_code, newer.leader_epoch, newer.end_offset), (0, -1, -1));
 }
 
+fn delete(offset: i64) -> DeleteRecordsRequest {
+    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: Str::from_static(TOPIC), partitions, ..Default::default() }];
+    DeleteRecordsRequest { topics, timeout_ms: 0, ..Default::default() }
+}
+
+#[tokio::test]
+async fn the_largest_timestamp_is_that_of_a_remaining_record() {
+    let node = start().await;
+    node.topic(TOPIC, 1).await;
+    let mut client = node.client().await;
+    for timestamps in [&[90, 50, 70, 10][..], &[60, 20, 20]] {
+        let mut builder = BatchBuilder::new(Compression::Gzip);
+        for timestamp in timestamps {
+            builder.push(*timestamp, None, Some(b"value".as_slice()));
+        }
+        assert_eq!(produced(&client.call(9, &produce(TOPIC, 0, builder.build().unwrap())).await).error_code, 0);
+    }
+
+    for (start, offset, timestamp) in [(0, 0, 90), (1, 2, 70), (3, 4, 60), (5, 5, 20), (7, -1, -1)] {
+        assert_eq!(client.call(2, &delete(start)).await.topics[0].partitions[0].low_watermark, start);
+        let found = list(&mut client, -3).await;
+        assert_eq!((found.error_code, found.offset, found.timestamp), (0, offset, timestamp), "from {start}");
+    }
+}
+
 #[tokio::test]
 async fn deleted_records_are_gone() {
     let (_node, mut client, _) = filled().await;
-    let delete = |offset| {
-        let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
-        let topics = vec![DeleteRecordsTopic { name: Str::from_static(TOPIC), partitions, ..Default::default() }];
-        DeleteRecordsRequest { topics, timeout_ms: 0, ..Default::default() }
-    };
     for (offset, low_watermark, code) in [
         (4, 4, ErrorCode::None),
         (2, 4, ErrorCode::None),

@@ -17,6 +17,7 @@ mod queues;
 mod quotas;
 mod racks;
 mod reassign;
+mod removed;
 mod shares;
 mod three;
 mod transactions;

@@ -5,7 +5,7 @@
 // `clients member ...` is a member of a group, for python/group.py; `clients login CLIENT` serves `run --login`,
 // `clients closing` serves `run --closing`, and `clients share-worker` serves python/share_workers.py.
 // `clients maintenance` writes with 80 producers through planned restarts, and `clients opentelemetry` follows a trace.
-// `clients producers CLIENT` serves python/idempotence.py.
+// `clients producers CLIENT` serves python/idempotence.py, and `clients offsets CLIENT TOPIC` python/deleted.py.
 // Reads FLOTILLA_BOOTSTRAP, FLOTILLA_RF, FLOTILLA_RECORDS and FLOTILLA_LONG.
 
 package main
@@ -17,7 +17,7 @@ import (
 	"sort"
 )
 
-const usage = "usage: clients kafka-go | franz-go | sarama | wire | amqp091-go | streadway | go-redis | nats-go | opentelemetry | failover kafka-go|franz-go|sarama [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go|sarama GROUP TOPIC PROTOCOL | share-worker GROUP TOPIC | producers franz-go|sarama | login CLIENT | closing | queue-kill | maintenance | reassign TOPIC NODE,..."
+const usage = "usage: clients kafka-go | franz-go | sarama | wire | amqp091-go | streadway | go-redis | nats-go | opentelemetry | failover kafka-go|franz-go|sarama [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go|sarama GROUP TOPIC PROTOCOL | share-worker GROUP TOPIC | producers franz-go|sarama | offsets CLIENT TOPIC | login CLIENT | closing | queue-kill | maintenance | reassign TOPIC NODE,..."
 
 func main() {
 	if len(os.Args) < 2 {
@@ -50,6 +50,8 @@ func main() {
 		shareWorkerCommand(os.Args[2], os.Args[3])
 	case "producers":
 		producersCommand(os.Args[2])
+	case "offsets":
+		offsetsCommand(os.Args[2], os.Args[3])
 	case "failover":
 		os.Exit(failoverCommand(os.Args[2:]))
 	case "maintenance":

@@ -12,7 +12,9 @@ use wire::kafka::{ErrorCode, Uuid};
 use super::clients::{ACCEPT, Delivery, EARLIEST, Member, NAME, OK, Queue, acquired, delivered, partitions};
 use crate::kafka::fetch::TOPIC;
 use crate::kafka::quotas::alter;
-use crate::kafka::transactions::clients::{Producer, TV2, committed, error};
+use crate::kafka::removed::Stream;
+use crate::kafka::transactions::clients::{GROUP, Producer, TV2, committed, error};
+use crate::support::node::coordinated;
 
 #[tokio::test]
 async fn a_group_starts_where_the_log_ends_at_its_first_fetch() {
@@ -235,4 +237,20 @@ async fn a_waiting_member_that_falls_into_debt_gives_up_its_turn() {
     queue.write(0, 1).await;
     let (_, throttled) = ann.client.receive::<ShareFetchResponse>(2).await;
     assert_eq!((acquired(&throttled), throttled.throttle_time_ms), (Vec::new(), 1_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_comes_without_the_records_that_its_stream_has_removed() {
+    let stream = Stream::start(1).await;
+    stream.delete([0, 2]);
+    let topic = stream.node.led(TOPIC).await;
+    let admin = coordinated(&stream.node, &GROUP).await;
+    let mut queue = Queue { node: stream.node, topic, admin };
+    queue.configure(&[EARLIEST]).await;
+
+    let response = queue.join("ann").await.fetch_with(|request| request.max_wait_ms = 15_000).await;
+    assert_eq!(acquired(&response), [(1, 1), (3, 1), (4, 1)]);
+    let bytes = response.responses[0].partitions[0].records.clone().unwrap();
+    let sent = read_batches(bytes).flat_map(|batch| batch.unwrap().records(1 << 20).unwrap());
+    assert_eq!(Vec::from_iter(sent.map(|record| record.unwrap().offset)), [1, 3, 4]);
 }
