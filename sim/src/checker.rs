@@ -95,6 +95,7 @@ pub mod shares_drain;
 pub mod sleepers_agree;
 pub mod stored_read;
 pub mod strangers_refused;
+pub mod stream_deleted;
 pub mod stream_emptied;
 pub mod stream_moves;
 pub mod stream_needed;
@@ -162,6 +163,7 @@ pub const ALL: &[Checker] = &[
     ("S20 RevokedRefused", revoked_refused::check),
     ("S21 StoredOnce", stream_once::check),
     ("S21 IdsGrow", stream_order::check),
+    ("S21 DeletedHidden", stream_deleted::check),
     ("S21 EmptiedStays", stream_emptied::check),
     ("S21 SequenceStays", nats_stored::check),
     ("S21 LimitsHold", nats_limits::check),

@@ -29,6 +29,8 @@ pub struct Entry {
     pub refused: Option<Duration>,
     /// When a client first asked to remove it.
     pub removed: Option<Duration>,
+    /// Whether the server has acknowledged that removal.
+    pub is_deleted: bool,
     /// When a read of the whole stream first lacked it, though it was confirmed.
     pub missed: Option<Duration>,
     /// Whether a client has sent it again, with IDMP.
@@ -82,6 +84,15 @@ pub struct Audit {
     pub copied: BTreeSet<usize>,
 }
 
+/// What a Kafka consumer has read of a stream, after all deletions.
+#[derive(Clone, Debug)]
+pub struct Fetched {
+    pub at: Duration,
+    pub numbers: Vec<usize>,
+    /// The offset before the end at which a fetch did not move the consumer.
+    pub stalled_at: Option<i64>,
+}
+
 /// The entries of a stream or a queue.
 #[derive(Default)]
 pub struct Log {
@@ -90,6 +101,7 @@ pub struct Log {
     pub acknowledgements: Vec<Acknowledgement>,
     /// If the log has a limit, the number of newest entries that it surely spares.
     pub spared: Option<usize>,
+    pub fetched: Option<Fetched>,
 }
 
 #[derive(Default)]

@@ -1,11 +1,12 @@
 //! The workload of streams, over the Redis protocol: two writers, a reader, a group with a delivery limit and dead
 //! letters, a group that is ordered by key, a group that nobody reads, and two that come and go. The seed picks the
-//! stream's limit.
+//! stream's limit. In the end, a Kafka consumer reads the stream.
 //! `moves`, `trims` and `invoices` play on streams of their own beside it.
 
 pub mod channels;
 pub mod client;
 mod consume;
+mod fetch;
 mod invoices;
 mod moves;
 pub mod restores;
@@ -95,6 +96,7 @@ async fn play(seed: u64, limit: Limit, calls: ServiceCalls, history: SharedHisto
         () = finishing => history.borrow_mut().tell(now(), "every group of the stream has finished"),
         _ = join_all(endless) => {}
     }
+    Box::pin(fetch::run(&history)).await;
 }
 
 async fn prepare(mut client: Client, limit: Limit, calls: &ServiceCalls) {

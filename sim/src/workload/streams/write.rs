@@ -21,7 +21,8 @@ pub async fn run(mut client: Client, limit: Limit) {
 
         if client.rng.random_bool(0.08) {
             client.history.borrow_mut().streams.stream.entries[number].removed = Some(now());
-            let _removed_or_not = client.call(&format!("XDEL {STREAM} {id}")).await;
+            let is_deleted = client.call(&format!("XDEL {STREAM} {id}")).await.is_ok_and(|it| it.texts() == ["1"]);
+            client.history.borrow_mut().streams.stream.entries[number].is_deleted = is_deleted;
         }
     }
 }
