@@ -15,6 +15,8 @@ const LEVEL: &str = "the broker always uses a fast compression level.";
 
 /// Needs storage level 4.
 pub const REDIS_VALUE: &str = "flotilla.redis.value";
+/// The mark by which an operator lets a queue take over the topic (ADR 080). Needs storage level 8.
+pub const QUEUE_DECLARE: &str = "queue.declare.enable";
 
 /// Every topic config key.
 pub const TOPIC_KEYS: &[Key] = &[
@@ -255,6 +257,16 @@ pub const TOPIC_KEYS: &[Key] = &[
         support: Kept(NO_SEGMENTS),
         broker_name: "log.preallocate",
         doc: "Whether segment files are preallocated.",
+    },
+    Key {
+        name: QUEUE_DECLARE,
+        kind: Boolean,
+        default: Some("false"),
+        rule: Any,
+        support: Honoured,
+        broker_name: "",
+        doc: "Whether declaring a queue of the same name turns this topic into that queue, even if the topic has \
+              configs or has had records.",
     },
     Key {
         name: "remote.log.copy.disable",

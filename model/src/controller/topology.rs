@@ -5,8 +5,8 @@
 //! declaring an existing object succeeds if the settings are equivalent, so a declaration can be retried.
 //!
 //! The way a log was created determines its *kind*: topic, queue, RabbitMQ stream, Redis stream, JetStream stream or
-//! NATS key-value bucket (`kinds.rs`). One table says which operations apply to which kind (`operations.rs`), so that
-//! Redis's DEL cannot delete a Kafka topic, for example. Each protocol only translates a rejection into its own error.
+//! NATS key-value bucket (`kinds.rs`). One function decides what each protocol may do to a log (`operations.rs`), so
+//! that Redis's DEL cannot delete a Kafka topic, for example. A protocol only translates a rejection into its error.
 //!
 //! The keys and values that Redis clients write with commands such as SET are all stored in one hidden log, which is
 //! one more kind (`strings.rs`, ADR 030). It belongs to no virtual host, and no client can find it by name.
@@ -27,12 +27,14 @@ mod operations;
 mod order;
 pub(super) mod policies;
 pub(crate) mod queues;
+mod retention;
 mod retry;
 mod route;
 mod stream_arguments;
 pub(crate) mod streams;
 pub(crate) mod strings;
 mod subjects;
+mod takeover;
 #[cfg(test)]
 mod tests;
 pub(crate) mod vhosts;
@@ -56,12 +58,14 @@ pub use name::{is_topic_name, topic_name};
 pub use operations::{KindRejection, LogOperation};
 pub use policies::{AppliesTo, Policy};
 pub(super) use queues::reject_if_queue;
+pub use retention::check_retention;
 pub use retry::TypedRetry;
 pub use route::{NoExchange, Route};
 pub use stream_arguments::{RetentionArguments, STREAM_CONFIGS, age_ms};
 pub use streams::{NewStream, StreamCatalog, StreamSwitch};
 pub use strings::PutStrings;
 pub use subjects::{PutStream, SUBJECTS_EXCHANGE};
+pub use takeover::Takeover;
 pub use vhosts::VhostMetadata;
 
 /// The default virtual host, `/` as in RabbitMQ. It always exists and cannot be deleted.

@@ -50,7 +50,7 @@ enum Verb {
         /// Queue name
         name: String,
     },
-    /// Declare a queue, or turn a topic with one partition into a queue
+    /// Declare a queue, or turn an unused or marked topic into a queue
     #[command(after_help = "Examples:\n  flotilla queue declare jobs -a x-message-ttl=1h -a x-max-length-bytes=10MB")]
     Declare {
         /// Queue name

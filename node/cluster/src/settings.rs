@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::controller::image::Configs;
+use model::controller::topology::check_retention;
 use model::controller::{
     self, Code, Command, ConfigOp, ConfigResource, Described, IncrementalAlterConfigs, IncrementalChange, OpKind,
     Source,
@@ -23,7 +24,7 @@ use utoipa::ToSchema;
 
 use crate::access::{Access, Caller, Run};
 use crate::metadata::outcome;
-use crate::{Base, Metadata, MetadataChangeError};
+use crate::{Base, Error, Metadata, MetadataChangeError};
 pub use intake::{ConfigIntake, unknown_setting};
 
 /// One setting of the cluster.
@@ -126,6 +127,20 @@ impl ClusterSettings {
         self.base.image().settings.changes.iter().rev().map(report).collect()
     }
 
+    /// Brings this node's copy of the metadata up to date if `topic` stores a JetStream stream or a bucket. A client of
+    /// another node may just have sealed the stream or set `deny_purge`, which forbids a trim.
+    ///
+    /// # Errors
+    /// The controller cannot be reached.
+    pub async fn learn_protection(&self, topic: &str) -> Result<(), Error> {
+        let image = self.base.image();
+        let can_be_protected = image.topic(topic).is_some_and(|topic| image.kind_of(topic).has_subjects());
+        if can_be_protected && !Box::pin(self.base.check_image_now()).await {
+            return Err(Error::Timeout);
+        }
+        Ok(())
+    }
+
     /// Changes broker configs for the cluster or for one node, and returns the configs whose value has changed.
     ///
     /// # Errors
@@ -175,11 +190,13 @@ impl ClusterSettings {
 
         let changed: Vec<_> = ops.iter().filter(|op| before.get(&op.key) != op.value.as_ref()).cloned().collect();
         let changes = vec![IncrementalChange { resource: resource.clone(), ops }];
-        let command = IncrementalAlterConfigs { changes, validate_only: dry_run };
-        let reply = self
-            .metadata
-            .control(self.access.authorize(caller, Run, Command::IncrementalAlterConfigs(command))?)
-            .await?;
+        let command = Command::IncrementalAlterConfigs(IncrementalAlterConfigs { changes, validate_only: dry_run });
+        let command = self.access.authorize(caller, Run, command)?;
+        if let ConfigResource::Topic(topic) = &resource {
+            self.learn_protection(topic).await?;
+        }
+        check_retention(&self.base.image(), &command)?;
+        let reply = self.metadata.control(command).await?;
         outcome::only(outcome::each(reply.outcome)?)??;
 
         let at_ms = self.base.clock.wall_ms();

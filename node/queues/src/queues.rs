@@ -119,8 +119,7 @@ impl Queues {
         let delivery = Delivery::new(log.clone(), cluster.clone());
         let topology = QueueTopology::new(cluster.clone(), delivery.clone());
         let deletion = QueueDeletion::new(cluster.clone(), delivery.clone(), topology.clone());
-        let streams =
-            StreamLogs::new(cluster.clone(), log.clone(), delivery.clone(), topology.clone(), deletion.clone());
+        let streams = StreamLogs::new(cluster.clone(), log.clone(), delivery.clone(), topology.clone());
         let history = QueueHistory::new(cluster.clone(), log.clone(), delivery.clone());
         let reports = QueueReports::new(cluster.clone(), delivery.clone(), topology.clone(), history.clone());
         let inspection = QueueInspection::new(cluster.clone(), delivery.clone());

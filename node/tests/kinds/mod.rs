@@ -1,10 +1,14 @@
 //! What one protocol does to the logs of another, where that depends on more than the verb and the kind. The clients of
 //! Redis and NATS block the test's own thread, and the node runs on the runtime's others.
+use std::collections::BTreeMap;
+
 use harness::nats::{Message, Nats};
+use model::controller::ConfigResource;
 use model::controller::topology::VhostMetadata;
 use node::access::Caller;
 use node::cluster::Policies;
 use node::config::Extras;
+use node::queues::Declaration;
 use serde_json::json;
 use wire::amqp::method::{Method, basic, queue};
 use wire::amqp::{Table, Value};
@@ -88,7 +92,7 @@ async fn only_the_connection_that_takes_a_stream_for_a_queue_must_say_where_it_s
 #[tokio::test(flavor = "multi_thread")]
 async fn each_of_many_policies_is_accepted_and_matches_only_its_own_name() {
     let node = start().await;
-    run(&node, "XADD jobs.101 * task pay");
+    Frames::channel(&node).await.declare("jobs.101", Table::default()).await;
     let queues = &node.handles().queues;
     for number in 0..103 {
         let wanted = json!({
@@ -103,7 +107,7 @@ async fn each_of_many_policies_is_accepted_and_matches_only_its_own_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_policy_for_queues_that_wins_leaves_a_redis_stream_without_a_limit() {
+async fn no_policy_limits_a_redis_or_jetstream_stream() {
     let node = start().await;
     add_orders(&node);
     run(&node, "XADD jobs * task pay");
@@ -121,19 +125,14 @@ async fn a_policy_for_queues_that_wins_leaves_a_redis_stream_without_a_limit() {
     };
     let unlimited = [retention("jobs"), retention("orders")];
 
-    set("strict", "all", 1, 1_000).await;
-    assert_ne!(retention("jobs"), unlimited[0]);
-    assert_eq!(retention("orders"), unlimited[1]);
-
-    set("cap", "queues", 2, 100_000).await;
-    assert_eq!(retention("jobs"), unlimited[0], "the stricter policy stays covered");
-    let reports = handles.queues.topology().policy_reports();
-    assert_eq!(reports[0].spared_redis_streams, ["jobs"]);
-    assert!(reports.iter().all(|report| report.queues == 0), "{reports:?}");
-
-    set("streams", "streams", 3, 100_000).await;
-    assert_ne!(retention("jobs"), unlimited[0]);
-    assert!(handles.queues.topology().policy_reports()[0].spared_redis_streams.is_empty());
+    for (priority, apply_to) in (1..).zip(["all", "queues", "streams"]) {
+        set(apply_to, apply_to, priority, 1_000).await;
+        assert_eq!([retention("jobs"), retention("orders")], unlimited, "{apply_to}");
+        let reports = handles.queues.topology().policy_reports();
+        assert!(reports.iter().all(|report| report.queues == 0), "{reports:?}");
+        let winner = reports.iter().find(|report| report.policy.name == apply_to).unwrap();
+        assert_eq!(winner.spared_redis_streams, ["jobs"]);
+    }
 }
 
 async fn await_consumers(node: &Node, name: &str, count: u64) {
@@ -145,15 +144,11 @@ async fn await_consumers(node: &Node, name: &str, count: u64) {
     .await;
 }
 
-fn delete_if_unused(name: &str) -> queue::Delete {
-    queue::Delete { queue: short(name), if_unused: true, ..Default::default() }
-}
-
-async fn assert_in_use(node: &Node, name: &str, consumers: u64) {
-    await_consumers(node, name, consumers).await;
+async fn assert_not_deleted(node: &Node, name: &str, if_unused: bool, words: &str) {
     let mut client = Frames::channel(node).await;
-    client.send(1, delete_if_unused(name)).await;
-    assert!(client.channel_closed(406).await.contains("in use"), "{name}");
+    client.send(1, queue::Delete { queue: short(name), if_unused, ..Default::default() }).await;
+    let rejection = client.channel_closed(406).await;
+    assert!(rejection.contains(words), "{rejection}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,26 +156,91 @@ async fn a_log_is_in_use_while_a_consumer_of_any_protocol_holds_or_waits() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     add_orders(&node);
-    assert_in_use(&node, "orders", 1).await;
+    await_consumers(&node, "orders", 1).await;
 
     client.declare("mail", Table::default()).await;
     run(&node, "XADD mail * to ann;XGROUP CREATE mail audit 0;XREADGROUP GROUP audit ann STREAMS mail >");
-    assert_in_use(&node, "mail", 0).await;
+    await_consumers(&node, "mail", 0).await;
+    assert_not_deleted(&node, "mail", true, "in use").await;
     assert_eq!(client.declare("mail", Table::default()).await.consumer_count, 0, "nobody takes the queue's messages");
 
     run(&node, "XADD jobs 1-1 task pay;XGROUP CREATE jobs crew 0;XREADGROUP GROUP crew ann STREAMS jobs >");
-    assert_in_use(&node, "jobs", 1).await;
+    await_consumers(&node, "jobs", 1).await;
     let worker = send(&node, "XREADGROUP GROUP crew ann BLOCK 0 STREAMS jobs >");
     let reader = send(&node, "XREAD BLOCK 0 STREAMS jobs $");
-    assert_in_use(&node, "jobs", 2).await;
+    await_consumers(&node, "jobs", 2).await;
     run(&node, "XACK jobs crew 1-1");
-    assert_in_use(&node, "jobs", 2).await;
+    await_consumers(&node, "jobs", 2).await;
     drop(reader);
-    assert_in_use(&node, "jobs", 1).await;
-
+    await_consumers(&node, "jobs", 1).await;
     drop(worker);
     await_consumers(&node, "jobs", 0).await;
-    assert_eq!(client.ask(1, delete_if_unused("jobs")).await, queue::DeleteOk { message_count: 1 }.into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_owner_deletes_or_trims_a_stream() {
+    let node = start().await;
+    add_orders(&node);
+    run(&node, "XADD jobs * task pay;XGROUP CREATE orders crew 0");
+
+    assert_not_deleted(&node, "jobs", false, "belongs to Redis").await;
+    assert_not_deleted(&node, "orders", false, "belongs to NATS").await;
+    for command in [
+        "DEL orders",
+        "XTRIM orders MAXLEN 0",
+        "XDEL orders 1-1",
+        "XDELEX orders IDS 1 1-1",
+        "XACKDEL orders crew IDS 1 1-1",
+        "XADD orders MAXLEN 0 * item lamp",
+        "XSETID orders 9000000000000-1",
+    ] {
+        let reply = run(&node, command);
+        assert!(reply.contains("belongs to NATS"), "{command}: {reply}");
+    }
+    assert!(run(&node, "XLEN orders;XLEN jobs").starts_with(":1\r\n:1\r\n"));
+}
+
+async fn set_topic_config(node: &Node, topic: &str, key: &str, value: &str) -> Result<(), String> {
+    let resource = ConfigResource::Topic(topic.to_owned());
+    let set = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+    let settings = node.handles().cluster.settings();
+    let changed = settings.change_configs(&Caller::owner(), resource, set, Vec::new(), false).await;
+    changed.map(drop).map_err(|error| error.to_string())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deny_purge_keeps_an_operator_from_shortening_the_retention() {
+    let node = start().await;
+    let mut nats = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    nats.ask("STREAM.CREATE.audit", &json!({"subjects": ["audit"], "deny_purge": true}));
+
+    let rejection = set_topic_config(&node, "audit", "retention.ms", "1").await.unwrap_err();
+    assert!(rejection.contains("deny_purge"), "{rejection}");
+    assert_eq!(set_topic_config(&node, "audit", "max.message.bytes", "2000").await, Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_takes_a_topic_with_records_only_once_it_is_marked() {
+    let node = start().await;
+    node.topic("payments", 1).await;
+    run(&node, "XADD payments * value old;XADD shipments * order 1");
+
+    let mut client = Frames::channel(&node).await;
+    client.send(1, queue::Declare { queue: short("payments"), durable: true, ..Default::default() }).await;
+    assert!(client.channel_closed(406).await.ends_with("set the topic config queue.declare.enable=true"));
+
+    let topology = node.handles().queues.topology();
+    let mut draft = topology.draft().await.unwrap();
+    for (name, words) in [("payments", "has had records"), ("shipments", "is not a queue")] {
+        let wanted = Declaration::Queue(serde_json::from_value(json!({"name": name})).unwrap());
+        let rejection = Box::pin(topology.declare_drafted(&mut draft, wanted)).await.unwrap_err().to_string();
+        assert!(rejection.contains(words), "{rejection}");
+    }
+    assert!(draft.image().would_take_topic("/", "payments"), "the draft has no such queue");
+
+    assert_eq!(set_topic_config(&node, "payments", "queue.declare.enable", "true").await, Ok(()));
+    Frames::channel(&node).await.declare("payments", Table::default()).await;
+    assert!(topology.queue("/", "payments").is_some_and(|queue| !queue.made_topic));
 }
 
 #[tokio::test(flavor = "multi_thread")]

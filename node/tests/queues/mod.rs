@@ -492,5 +492,5 @@ async fn the_rejection_of_a_topic_with_several_partitions_names_a_remedy() {
     node.topic("jobs", 2).await;
     let declared =
         node.handles().queues.topology().declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await;
-    assert!(declared.unwrap_err().to_string().ends_with("declare the queue before producers write to it"));
+    assert!(declared.unwrap_err().to_string().ends_with("Use another name or virtual host"));
 }

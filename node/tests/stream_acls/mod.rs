@@ -1,6 +1,6 @@
 //! What a closed cluster asks for beyond a grant. Bob has every grant in `/`, and no ACL.
 use harness::nats::{Message, Nats};
-use model::controller::security::Operation::{self, AlterConfigs, Delete, Write};
+use model::controller::security::Operation::{self, Delete, Write};
 use model::controller::security::{ANY, Acl, Asker, Authorization, Grant, Kind, Resource, SecurityChange, USER_TYPE};
 use model::controller::topology::{Arguments, ExchangeSpec, QueueSpec, topic_name};
 use model::exchange::{Binding, Destination};
@@ -126,9 +126,7 @@ async fn a_route_for_dead_letters_needs_the_acl_of_each_stream_that_it_reaches()
         secure(&node, SecurityChange::AddAcl(acl(Write, Kind::Topic, KEY))).await;
     }
 
-    assert!(!sets(json!({"max-length-bytes": 1_000})).await);
-    secure(&node, SecurityChange::AddAcl(acl(AlterConfigs, Kind::Topic, KEY))).await;
-    assert!(sets(json!({"max-length-bytes": 1_000})).await);
+    assert!(sets(json!({"max-length-bytes": 1_000})).await, "a policy does not limit the stream, so it needs no ACL");
 }
 
 fn nats_of_bob(node: &Node, vhost: &str) -> Nats {

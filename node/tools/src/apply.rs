@@ -23,7 +23,7 @@ pub struct Options {
     /// Validate the file and print the differences, without applying them
     #[arg(long)]
     dry_run: bool,
-    /// Confirm changes that can delete messages or committed offsets, turn a topic into a queue, or seal a stream
+    /// Confirm changes that can delete messages or committed offsets, declare a stream on a topic, or seal a stream
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

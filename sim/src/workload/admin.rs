@@ -85,6 +85,18 @@ pub async fn create(nodes: u32, topic: &'static str, partitions: i32, configs: &
     }
 }
 
+/// Like [`create`] for one partition, but returns false if the cluster's storage level lacks one of the configs.
+pub async fn create_if_valid(nodes: u32, topic: &'static str, configs: &[(&'static str, String)]) -> bool {
+    let mut client = Client::new(nodes, 0);
+    loop {
+        match create_topic(&mut client, topic, 1, configs).await {
+            Ok(code) if code == 0 || code == ErrorCode::TopicAlreadyExists as i16 => return true,
+            Ok(code) if code == ErrorCode::InvalidConfig as i16 => return false,
+            _ => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
 /// The topic that all admins currently work on.
 #[derive(Clone, Default)]
 pub struct Shared(Rc<Cell<Topic>>);

@@ -42,7 +42,11 @@ pub async fn run(seed: u64, history: SharedHistory) {
             configs.push(("cleanup.policy", "compact".to_owned()));
             configs.push(("min.cleanable.dirty.ratio", "0.2".to_owned()));
         }
-        admin::create(NODES, topic, 1, &configs).await;
+        if topic == SHIPMENTS {
+            Box::pin(workers::prepare_queue(&configs)).await;
+        } else {
+            admin::create(NODES, topic, 1, &configs).await;
+        }
     }
 
     let mut first = Session::new("first".to_owned(), Protocol::V1, history.clone());

@@ -243,12 +243,15 @@ def operators() -> None:
 
 
 def limits() -> None:
-    """The policy wins over the argument, unless it is meant for queues. A topic that is older keeps its records."""
+    """The policy wins over the argument, unless it is meant for queues. An older topic takes no limit."""
     flotilla("policy", "set", "longer", "^spared", "max-age=1D")
-    flotilla("policy", "set", "shorter", "^shortened", "max-age=1s")
+    flotilla("policy", "set", "shorter", "^(shortened|older)", "max-age=1s")
     flotilla("policy", "set", "for-queues", "^unsuited", "max-age=1s", "max-length-bytes=1", "overflow=reject-publish")
     http("POST", "/v1/topics", {"name": "older", "partitions": 1})
-    ages = {"spared": "1s", "older": "1s", "unsuited": "1D", "shortened": "1D", "aged": "1s"}
+    limited = STREAM | {"x-max-age": "1s"}
+    refused(406, "would have no effect", lambda other: other.queue_declare("older", durable=True, arguments=limited))
+    publish(declare("older"), "older", range(3))
+    ages = {"spared": "1s", "unsuited": "1D", "shortened": "1D", "aged": "1s"}
     for name, age in ages.items():
         publish(declare(name, {"x-max-age": age}), name, range(3))
 

@@ -96,7 +96,7 @@ def topic() -> int:
     expect("by a group", taken, [("0-1", FROM_KAFKA), ("0-2", {"data": "from redis"})])
 
     for command in (["XTRIM", key, "MAXLEN", "0"], ["XDEL", key, "0-1"], ["DEL", key]):
-        refused("its own topic", REDIS.execute_command, *command)
+        refused("belongs to Kafka", REDIS.execute_command, *command)
     refused("WRONGTYPE", REDIS.xadd, wide, {"a": "1"})
     for name in (key, wide):
         expect("no key", (REDIS.type(name), REDIS.keys(name)), ("none", []))

@@ -198,7 +198,7 @@ def purge_seek_and_deletion_spare_an_open_transaction() -> None:
 
 def old_markers_count_neither_for_a_late_queue_nor_after_a_seek() -> None:
     admin = AdminClient(KAFKA)
-    admin.create_topics([NewTopic("late", 1, 1)])["late"].result(PATIENCE)
+    admin.create_topics([NewTopic("late", 1, 1, config={"queue.declare.enable": "true"})])["late"].result(PATIENCE)
     writer.begin(late="a1").commit()
     writer.begin(late="x1 x2").abort()
     writer.begin(late="a2").commit()

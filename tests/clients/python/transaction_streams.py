@@ -89,8 +89,8 @@ def ranges() -> int:
     REDIS.xgroup_create(topic, "forced", "$")
     claimed = REDIS.xclaim(topic, "forced", "ann", 0, ["0-1", "0-2", "0-3", "0-5", "0-6"], force=True, justid=True)
     expect("XCLAIM", claimed, ["0-1"])
-    refused("its own topic", REDIS.xdel, topic, "0-5")
-    refused("its own topic", REDIS.xtrim, topic, 0)
+    refused("belongs to Kafka", REDIS.xdel, topic, "0-5")
+    refused("belongs to Kafka", REDIS.xtrim, topic, 0)
 
     writer.commit()
     eventually("XRANGE after the commit", lambda: ids(REDIS.xrange(topic)), ["0-1", "0-5", "0-6"])

@@ -19,9 +19,9 @@ fn start() -> Shell {
 fn a_policy_names_what_it_reaches_and_what_it_spares() {
     let sh = start();
     let said = sh.out("flotilla policy set cap . max-length-bytes=1MB 2>&1 >/dev/null");
-    assert!(said.ends_with("it applies to 1 queue: mail\nit applies to 1 Redis stream: jobs\n"), "{said}");
+    assert!(said.contains("it applies to 1 queue: mail\n") && !said.contains("applies to 1 Redis stream"), "{said}");
 
-    for line in ["policy set cap . max-length-bytes=1MB --apply-to queues", "policy ls"] {
+    for line in ["policy set cap . max-length-bytes=1MB --apply-to streams", "policy ls"] {
         sh.says(&format!("flotilla {line}"), "policy cap does not limit 1 Redis stream: jobs");
     }
     sh.cluster.stop();

@@ -179,15 +179,20 @@ fn irreversible_changes_are_named(site: &Site) {
     applied(site, "[[topic]]; name = 'a'; partitions = 1; [[topic]]; name = 'b'; partitions = 1", "");
     applied(site, "[[topic]]; name = 'c'; partitions = 1; [[topic]]; name = 'd'; partitions = 1", "");
     site.ok_with("topic produce c", "one\n");
-    let request = json!({"manifest": {"queue": [{"name": "a"}]}});
+    let request = json!({"manifest": {"queue": [{"name": "b", "arguments": {"x-queue-type": "stream"}}]}});
     site.send(&Who::default(), "POST", "/v1/manifest", &request.to_string()).expect(409);
+    assert_has(&rejected(site, "[[queue]]; name = 'c'"), "queue.declare.enable=true");
 
     for (lines, words, needs_yes) in [
-        ("[[queue]]; name = 'a'", "topic 'a' becomes a queue", true),
+        ("[[queue]]; name = 'a'", "topic 'a' becomes a queue", false),
         ("[[queue]]; name = 'b'; arguments.x-queue-type = 'stream'", "topic 'b' becomes a RabbitMQ stream", true),
-        ("[[topic]]; name = 'c'; [[queue]]; name = 'c'", "topic 'c' becomes a queue", true),
+        (
+            "[[topic]]; name = 'c'; configs.queue.declare.enable = true; [[queue]]; name = 'c'",
+            "topic 'c' becomes",
+            false,
+        ),
         // A run can stop between these two entries.
-        ("[[topic]]; name = 'd'; [[queue]]; name = 'd'", "topic 'd' becomes a queue", false),
+        ("[[topic]]; name = 'd'; [[queue]]; name = 'd'; arguments.x-queue-type = 'stream'", "topic 'd' becomes", false),
         ("[[topic]]; name = 'orders'; partitions = 3", "topic 'orders' grows to 3 partitions", false),
         ("[[stream]]; name = 'EVENTS'; deny_delete = true", "gets the option deny_delete", false),
         ("[[stream]]; name = 'EVENTS'; allow_msg_ttl = true", "gets the option allow_msg_ttl", false),

@@ -30,6 +30,9 @@ pub(in crate::controller) fn config_key(
     if name == config::REDIS_VALUE && matches!(resource, ConfigResource::Topic(_)) {
         require_for_config(image, Level::V4, &format!("The topic config {name}"))?;
     }
+    if name == config::QUEUE_DECLARE && matches!(resource, ConfigResource::Topic(_)) {
+        require_for_config(image, Level::V8, &format!("The topic config {name}"))?;
+    }
     if share::FROM_LEVEL5.contains(&name) && resource.key(name).is_some() {
         require_for_config(image, Level::V5, &format!("The {} config {name}", resource.kind()))?;
     }

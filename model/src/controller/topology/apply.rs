@@ -50,7 +50,7 @@ pub(in crate::controller) fn change_topology(
         TopologyChange::DropVhost => vhosts::drop_vhost(image, &vhost),
         TopologyChange::DropPolicy { name } => policies::drop_policy(image, &vhost, &name),
         TopologyChange::DeclareQueueApart(new, _) if image.would_take_topic(&vhost, &new.name) => {
-            Err(TopologyError::AccessRefused(format!("topic '{}' exists already", new.name)))
+            Err(TopologyError::topic_exists(&new.name))
         }
         TopologyChange::DeclareQueueAs(mut new, declared) | TopologyChange::DeclareQueueApart(mut new, declared) => {
             new.spec.declared = Some(declared);

@@ -67,6 +67,11 @@ fn not_found(kind: EntityKind, name: &str, vhost: &str) -> String {
 }
 
 impl TopologyError {
+    /// The rejection of a declaration that must not take over the existing topic `name`.
+    pub fn topic_exists(name: &str) -> Self {
+        TopologyError::AccessRefused(format!("topic '{name}' exists already"))
+    }
+
     pub(super) fn none(kind: EntityKind, name: &str, vhost: &str) -> Self {
         TopologyError::NotFound { kind, name: name.to_owned(), vhost: vhost.to_owned() }
     }

@@ -1,12 +1,21 @@
-//! The table that says which operations are allowed on which kind of log.
+//! Decides what each protocol may do to a log (ADR 080).
 //!
-//! All protocols share the same logs, so a client of one protocol could damage data that another protocol manages. For
-//! example, Redis's DEL may delete a Redis stream, but not a Kafka topic or a queue. The table omits what works on
-//! every kind: reading, appending, Kafka's requests other than transactions, and deletion by an operator.
+//! All protocols share the same logs, so a client of one protocol could damage data that another protocol manages.
+//! Every log therefore has an owner, the protocol that created it. Each [`LogOperation`] has a protocol and an effect,
+//! and [`LogState::decide`] compares these with the owner. What works on every kind of log is no operation here:
+//! reading, appending, acknowledging, and deletion by an operator. `takeover` decides whether a topic may become a
+//! queue, and `retention` whether new configs shorten a log's retention.
+//!
+//! Invariant: apply never asks these rules, so they may change between releases. The node that gets a request asks.
+
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 
-use super::{AppliesTo, LogKind, Policy, Queue};
+use serde_json::Value;
+
+use super::{LogKind, Policy, Queue, SubjectStream};
 use crate::controller::{Image, Topic};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,11 +26,17 @@ pub enum LogOperation {
     /// Writing to the log in a Kafka transaction. Most streams forbid this, because they enforce their size limits at
     /// each append, so a record that is later aborted could evict a confirmed one.
     KafkaTransaction,
-    /// Trimming the log with Redis's XTRIM, XDEL, or XADD with MAXLEN or MINID.
+    /// Kafka's DeleteRecords, or a shorter retention in the configs of the log's topic.
+    KafkaTrim,
+    /// Counting the log as one of Redis's own keys, which SCAN and KEYS list and whose name no string can have.
+    RedisKey,
+    /// Appending with Redis's XADD and an explicit id.
+    RedisAppendWithId,
+    /// Deleting records with Redis's XTRIM, XDEL, XDELEX, XACKDEL, or XADD with MAXLEN or MINID.
     RedisTrim,
-    /// Choosing message ids with Redis's XSETID, or with XADD and an explicit id.
+    /// Setting the log's last id and its counters with Redis's XSETID.
     RedisSetId,
-    /// Deleting the log with Redis's DEL or UNLINK.
+    /// Deleting the log with Redis's DEL, DELEX or UNLINK.
     RedisDelete,
     /// Setting or clearing the expiry time of the whole log with Redis's EXPIRE or PERSIST.
     RedisExpire,
@@ -30,100 +45,227 @@ pub enum LogOperation {
     /// Creating or changing a Redis consumer group under a name that a NATS JetStream consumer or a Kafka share group
     /// already uses on the same log.
     RedisUseConsumer,
+    /// Declaring the existing log as a RabbitMQ queue or stream in an import, a manifest, a form or a command. AMQP's
+    /// `queue.declare` is exempt, because publishers declare their queues too.
+    AmqpDefine,
     /// Deleting the log with AMQP's `queue.delete`, or through RabbitMQ's management API.
     AmqpDelete,
     /// Consuming with AMQP's `basic.consume` without `x-stream-offset`, after declaring the log as an ordinary queue.
     /// On a Redis or NATS stream, such a consumer would silently skip the existing messages.
     AmqpConsumeAsQueue,
-    /// A NATS request that updates, purges or deletes a stream, or deletes a message.
+    /// Applying a RabbitMQ policy to the log.
+    AmqpPolicy,
+    /// A NATS request that updates, purges or deletes a stream, or deletes a message. The stream's own options, such as
+    /// `deny_delete`, can forbid it too.
     NatsChange,
-    /// Applying a RabbitMQ policy with `apply-to: queues` to the log. Redis and NATS streams ignore such a policy.
-    PolicyForQueues,
-    /// Applying a RabbitMQ policy whose `apply-to` is `all` or one queue type, such as `streams`, to the log. Redis
-    /// streams obey such a policy, but NATS streams do not.
-    PolicyForAll,
 }
 
-/// Whether an operation, such as Redis's DEL, is allowed on one kind of log, such as a queue: always, never, or under a
-/// condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rule {
-    Yes,
-    No,
-    /// The operation is allowed only if the stream created its own topic. If the stream uses an existing Kafka topic,
-    /// trimming it or changing its settings could remove records that the topic's other consumers still need.
-    OwnTopic,
-    /// Allowed only if the stream adopted an existing Kafka topic instead of creating its own.
-    Shared,
-    /// Allowed unless a NATS client has sealed the stream, which makes it read-only.
-    Unsealed,
+enum Protocol {
+    Kafka,
+    Amqp,
+    Redis,
+    Nats,
 }
 
-impl LogKind {
-    #[rustfmt::skip]
-    fn rule(self, operation: LogOperation) -> Rule {
-        use LogOperation::*;
-        use Rule::*;
+impl fmt::Display for Protocol {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Kafka => "Kafka",
+            Self::Amqp => "RabbitMQ",
+            Self::Redis => "Redis",
+            Self::Nats => "NATS",
+        })
+    }
+}
 
-        let [topic, queue, rabbit, redis, jetstream, bucket, strings] = match operation {
-            //                     topic queue RabbitMQ  Redis JetStream bucket  strings
-            GovernTopic        => [No,   No,   OwnTopic, Yes,  Yes,      Yes,    Yes],
-            KafkaTransaction   => [Yes,  Yes,  Shared,   No,   No,       No,     No ],
-            RedisTrim          => [No,   No,   OwnTopic, Yes,  Unsealed, No,     No ],
-            RedisSetId         => [No,   No,   OwnTopic, Yes,  Unsealed, No,     No ],
-            RedisDelete        => [No,   No,   OwnTopic, Yes,  Unsealed, No,     No ],
-            RedisExpire        => [No,   No,   No,       Yes,  No,       No,     No ],
-            RedisFlush         => [No,   No,   No,       Yes,  No,       No,     No ],
-            RedisUseConsumer   => [No,   No,   No,       No,   No,       No,     No ],
-            AmqpDelete         => [No,   Yes,  Yes,      Yes,  Unsealed, No,     No ],
-            AmqpConsumeAsQueue => [No,   Yes,  Yes,      No,   No,       No,     No ],
-            NatsChange         => [No,   No,   No,       No,   Yes,      Yes,    No ],
-            PolicyForQueues    => [No,   Yes,  Yes,      No,   No,       No,     No ],
-            PolicyForAll       => [No,   Yes,  Yes,      Yes,  No,       No,     No ],
-        };
+/// What an operation does to a log, as far as the rules tell operations apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    /// A client of this protocol deletes the log, trims it, or changes its limits or counters.
+    Manage(Protocol),
+    /// An operator's tool deletes some of the log's records, at once or by a shorter retention.
+    TrimAsOperator,
+    /// An AMQP client deletes or limits the queue. A topic that is older than its queue keeps its records.
+    ManageQueue,
+    /// A client or a tool relies on the log being a RabbitMQ queue or stream.
+    UseAsQueue,
+    AppendWithId,
+    AppendInTransaction,
+    GovernTopic,
+    UseForeignConsumer,
+}
+
+impl LogOperation {
+    fn effect(self) -> Effect {
+        use LogOperation::*;
+
         match self {
-            Self::Topic => topic,
-            Self::Queue => queue,
-            Self::RabbitStream => rabbit,
-            Self::RedisStream => redis,
-            Self::JetStream => jetstream,
-            Self::Bucket => bucket,
-            Self::RedisStrings => strings,
+            RedisKey | RedisTrim | RedisSetId | RedisDelete | RedisExpire | RedisFlush => {
+                Effect::Manage(Protocol::Redis)
+            }
+            NatsChange => Effect::Manage(Protocol::Nats),
+            KafkaTrim => Effect::TrimAsOperator,
+            AmqpDelete | AmqpPolicy => Effect::ManageQueue,
+            AmqpDefine | AmqpConsumeAsQueue => Effect::UseAsQueue,
+            RedisAppendWithId => Effect::AppendWithId,
+            KafkaTransaction => Effect::AppendInTransaction,
+            GovernTopic => Effect::GovernTopic,
+            RedisUseConsumer => Effect::UseForeignConsumer,
         }
     }
 }
 
-/// The error for an operation that is forbidden on this kind of log, such as Redis's DEL on a NATS key-value bucket.
-/// The operation has changed nothing.
+impl LogKind {
+    /// The protocol whose clients declare this kind of log.
+    fn protocol(self) -> Protocol {
+        match self {
+            Self::Topic => Protocol::Kafka,
+            Self::Queue | Self::RabbitStream => Protocol::Amqp,
+            Self::RedisStream | Self::RedisStrings => Protocol::Redis,
+            Self::JetStream | Self::Bucket => Protocol::Nats,
+        }
+    }
+}
+
+/// The facts about a log that the rules read.
+#[derive(Clone, Copy, Debug)]
+struct LogState {
+    kind: LogKind,
+    /// False for a queue or stream that was declared on an existing topic.
+    made_topic: bool,
+    /// A NATS client has made the stream read-only.
+    is_sealed: bool,
+    /// The stream has the JetStream option `deny_purge`.
+    denies_purge: bool,
+}
+
+/// The rule that forbids an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    OtherOwner(Protocol),
+    /// Only Redis's commands for strings reach the log of the strings.
+    Hidden,
+    Sealed,
+    DeniesPurge,
+    NotRabbitMq,
+    OnlyNatsWrites,
+    /// The log's ids and timestamps are those of a Kafka topic.
+    KafkaGoverns,
+    StreamGoverns,
+    ForeignConsumer,
+}
+
+impl LogState {
+    /// A log that no JetStream option protects.
+    fn unprotected(kind: LogKind, made_topic: bool) -> Self {
+        Self { kind, made_topic, is_sealed: false, denies_purge: false }
+    }
+
+    /// Looks up only the protection that `operation` depends on, because some operations are checked for each record.
+    fn of(image: &Image, queue: &Queue, operation: LogOperation) -> Self {
+        let mut state = Self::unprotected(queue.kind(), queue.made_topic);
+        let effect = operation.effect();
+        if state.kind.has_subjects()
+            && matches!(effect, Effect::TrimAsOperator | Effect::AppendWithId)
+            && let Some(stream) = image.streams().subject_stream(queue)
+        {
+            state.is_sealed = stream.limits.is_sealed;
+            state.denies_purge = effect == Effect::TrimAsOperator && denies_purge(stream);
+        }
+        state
+    }
+
+    /// The protocol that created the log. A topic stays Kafka's when a queue or stream is declared on it.
+    fn owner(self) -> Protocol {
+        match self.kind.protocol() {
+            Protocol::Amqp if !self.made_topic => Protocol::Kafka,
+            protocol => protocol,
+        }
+    }
+
+    /// Whether the log is a stream that was created with its topic, and so chooses the topic's ids and retention.
+    fn governs_topic(self) -> bool {
+        self.kind != LogKind::Queue && self.owner() != Protocol::Kafka
+    }
+
+    fn decide(self, operation: LogOperation) -> Result<(), Reason> {
+        let require = |is_met: bool, reason: Reason| if is_met { Ok(()) } else { Err(reason) };
+        let is_rabbitmq = self.kind.protocol() == Protocol::Amqp;
+        match operation.effect() {
+            Effect::GovernTopic => require(self.governs_topic(), Reason::KafkaGoverns),
+            Effect::AppendInTransaction => require(!self.governs_topic(), Reason::StreamGoverns),
+            _ if self.kind == LogKind::RedisStrings => Err(Reason::Hidden),
+            Effect::Manage(protocol) => require(self.owner() == protocol, Reason::OtherOwner(self.owner())),
+            Effect::ManageQueue => require(is_rabbitmq, Reason::OtherOwner(self.owner())),
+            Effect::UseAsQueue => require(is_rabbitmq, Reason::NotRabbitMq),
+            Effect::TrimAsOperator => {
+                require(!self.is_sealed, Reason::Sealed)?;
+                require(!self.denies_purge, Reason::DeniesPurge)
+            }
+            Effect::AppendWithId => {
+                require(self.governs_topic(), Reason::KafkaGoverns)?;
+                require(self.kind != LogKind::Bucket, Reason::OnlyNatsWrites)?;
+                require(!self.is_sealed, Reason::Sealed)
+            }
+            Effect::UseForeignConsumer => Err(Reason::ForeignConsumer),
+        }
+    }
+}
+
+/// Reads `deny_purge` from the JetStream configuration, which the metadata stores as JSON.
+fn denies_purge(stream: &SubjectStream) -> bool {
+    serde_json::from_str::<Value>(&stream.note).is_ok_and(|note| note["config"]["deny_purge"].as_bool() == Some(true))
+}
+
+/// The error for an operation that the rules forbid on a log, such as Redis's DEL on a NATS key-value bucket. The
+/// operation has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KindRejection {
     kind: LogKind,
     name: String,
     operation: LogOperation,
+    reason: Reason,
 }
 
 impl fmt::Display for KindRejection {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, name, operation } = self;
-        let why = if *operation == LogOperation::RedisUseConsumer {
-            "has a JetStream consumer or a Kafka share group with this name, which Redis clients cannot use: choose \
-             another group name"
-        } else if *operation == LogOperation::AmqpConsumeAsQueue {
-            "is not a queue, so this consumer would skip existing messages and lose requeued messages: consume with \
-             x-stream-offset, or give the queue another name"
-        } else if *operation == LogOperation::KafkaTransaction {
-            "does not support transactions: write to a plain topic, which every protocol can read"
-        } else if *operation == LogOperation::RedisExpire {
-            "cannot expire: only streams created by a Redis client support expiration"
-        } else if kind.rule(*operation) == Rule::Unsealed {
-            "is sealed (read-only): only NATS clients and operators can delete the stream"
-        } else if *kind == LogKind::Bucket {
-            "belongs to NATS: only NATS clients and operators can change or delete the bucket"
-        } else {
-            "may have other consumers, which would lose messages: this operation requires a stream that was created \
-             with its own topic"
+        let Self { kind, name, operation, reason } = self;
+        write!(out, "{kind} '{name}' ")?;
+        let why = match (reason, operation) {
+            (Reason::OtherOwner(owner), _) => {
+                let action = match operation {
+                    LogOperation::RedisSetId => "change its counters",
+                    LogOperation::RedisExpire => "make it expire",
+                    _ => "delete or trim it",
+                };
+                return write!(out, "belongs to {owner}: only {owner} clients and operators can {action}");
+            }
+            (Reason::Hidden, _) => "can be used only with Redis commands for strings",
+            (Reason::Sealed, LogOperation::KafkaTrim) => {
+                "is sealed (read-only): you can delete the whole stream, but not trim it or shorten its retention"
+            }
+            (Reason::Sealed, _) => "is sealed (read-only): write to another stream",
+            (Reason::DeniesPurge, _) => {
+                "has the option deny_purge: you can delete the whole stream, but not trim it or shorten its topic's \
+                 retention"
+            }
+            (Reason::NotRabbitMq, LogOperation::AmqpConsumeAsQueue) => {
+                "is not a queue, so this consumer would skip existing messages and lose requeued messages: consume \
+                 with x-stream-offset, or give the queue another name"
+            }
+            (Reason::NotRabbitMq, _) => "is not a queue: give the queue another name or virtual host",
+            (Reason::OnlyNatsWrites, _) => "belongs to NATS: only NATS clients can write to it",
+            (Reason::KafkaGoverns, _) => "takes its ids from the offsets of its topic: use the id *",
+            (Reason::StreamGoverns, _) => {
+                "does not support transactions: write to a plain topic, which every protocol can read"
+            }
+            (Reason::ForeignConsumer, _) => {
+                "has a JetStream consumer or a Kafka share group with this name, which Redis clients cannot use: \
+                 choose another group name"
+            }
         };
-        write!(out, "{kind} '{name}' {why}")
+        out.write_str(why)
     }
 }
 
@@ -133,25 +275,17 @@ impl Image {
     /// Whether `operation` is allowed on this queue or stream. For example, Redis's XTRIM is allowed on a Redis stream,
     /// but not on an AMQP queue.
     pub fn allows(&self, queue: &Queue, operation: LogOperation) -> bool {
-        match queue.kind().rule(operation) {
-            Rule::Yes => true,
-            Rule::No => false,
-            Rule::OwnTopic => queue.made_topic,
-            Rule::Shared => !queue.made_topic,
-            Rule::Unsealed => self.streams().subject_stream(queue).is_none_or(|stream| !stream.limits.is_sealed),
-        }
+        LogState::of(self, queue, operation).decide(operation).is_ok()
     }
 
     /// Checks that an operation, such as Redis's XTRIM, is allowed on this queue or stream. The error tells the client
     /// why it is not.
     ///
     /// # Errors
-    /// The kind of the log forbids the operation.
+    /// The log's owner, kind or protection forbids the operation.
     pub fn check_kind(&self, queue: &Queue, operation: LogOperation) -> Result<(), KindRejection> {
-        if self.allows(queue, operation) {
-            return Ok(());
-        }
-        Err(KindRejection { kind: queue.kind(), name: queue.name.clone(), operation })
+        let decision = LogState::of(self, queue, operation).decide(operation);
+        decision.map_err(|reason| KindRejection { kind: queue.kind(), name: queue.name.clone(), operation, reason })
     }
 
     /// Checks that a Kafka transaction may write to a topic, which is forbidden if the topic was created to store a
@@ -165,106 +299,8 @@ impl Image {
 }
 
 impl Policy {
-    /// Whether a matching RabbitMQ policy has any effect on this kind of log. For example, NATS streams and plain Kafka
-    /// topics ignore all policies.
+    /// Whether a matching RabbitMQ policy has any effect on this kind of log: only on RabbitMQ's queues and streams.
     pub fn reaches(&self, kind: LogKind) -> bool {
-        let is_for_queues = self.applies_to == AppliesTo::Queues;
-        kind.rule(if is_for_queues { LogOperation::PolicyForQueues } else { LogOperation::PolicyForAll }) == Rule::Yes
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::LogOperation::*;
-    use super::*;
-    use crate::controller::topology::{Origin, QueueSpec, SubjectStream};
-    use crate::ids::{GroupId, TopicId};
-    use crate::stream::StreamLimits;
-
-    const REDIS_CHANGES: [LogOperation; 3] = [RedisTrim, RedisSetId, RedisDelete];
-
-    fn log(name: &str, origin: Option<Origin>) -> Queue {
-        Queue {
-            vhost: "/".to_owned(),
-            name: name.to_owned(),
-            spec: QueueSpec { stream: origin, ..QueueSpec::default() },
-            topic: TopicId([1; 16]),
-            partition_group: GroupId(1024),
-            made_topic: true,
-        }
-    }
-
-    fn rejection(image: &Image, queue: &Queue, operation: LogOperation) -> String {
-        image.check_kind(queue, operation).unwrap_err().to_string()
-    }
-
-    #[test]
-    fn only_nats_deletes_in_or_of_a_bucket() {
-        let image = Image::default();
-        let bucket = log("KV_limits", Some(Origin::Nats));
-        for operation in [RedisTrim, RedisSetId, RedisDelete, AmqpDelete] {
-            assert!(rejection(&image, &bucket, operation).starts_with("bucket 'KV_limits' belongs to NATS"));
-            assert!(image.allows(&log("KV_limits", Some(Origin::Redis)), operation), "a name makes no bucket");
-        }
-        assert!(image.allows(&bucket, NatsChange));
-    }
-
-    #[test]
-    fn a_seal_binds_redis_and_amqp() {
-        let open = Image::default();
-        let stream = log("orders", Some(Origin::Nats));
-        let limits = StreamLimits { is_sealed: true, ..StreamLimits::default() };
-        let mut sealed = Image::default();
-        let sections = Arc::make_mut(&mut Arc::make_mut(&mut sealed.settings).sections);
-        let rules = Arc::new(SubjectStream { limits, ..SubjectStream::default() });
-        Arc::make_mut(&mut sections.subject_streams).insert(stream.partition_group.0, rules);
-
-        for operation in [RedisTrim, RedisSetId, RedisDelete, AmqpDelete] {
-            assert!(open.allows(&stream, operation));
-            assert!(rejection(&sealed, &stream, operation).starts_with("JetStream stream 'orders' is sealed"));
-        }
-        assert!(sealed.allows(&stream, NatsChange));
-    }
-
-    #[test]
-    fn a_stream_that_has_taken_over_a_topic_leaves_its_records_alone() {
-        let image = Image::default();
-        let own = log("events", Some(Origin::Amqp));
-        let taken_over = Queue { made_topic: false, ..own.clone() };
-        for operation in REDIS_CHANGES {
-            assert!(image.allows(&own, operation));
-            for shared in [&taken_over, &log("jobs", None), &log("orders", Some(Origin::Partition))] {
-                assert!(rejection(&image, shared, operation).contains("its own topic"));
-            }
-        }
-        assert!(image.allows(&own, GovernTopic) && !image.allows(&taken_over, GovernTopic));
-        assert!(image.allows(&taken_over, AmqpDelete));
-    }
-
-    #[test]
-    fn a_log_takes_transactions_unless_a_stream_governs_its_topic() {
-        let image = Image::default();
-        let taken_over = Queue { made_topic: false, ..log("events", Some(Origin::Amqp)) };
-        for shared in [taken_over, log("jobs", None), log("orders", Some(Origin::Partition))] {
-            assert!(image.allows(&shared, KafkaTransaction) && !image.allows(&shared, GovernTopic));
-        }
-        for origin in [Origin::Amqp, Origin::Redis, Origin::Nats, Origin::RedisStrings] {
-            for name in ["events", "KV_limits"] {
-                assert!(
-                    rejection(&image, &log(name, Some(origin)), KafkaTransaction).contains("write to a plain topic")
-                );
-            }
-        }
-    }
-
-    #[test]
-    fn what_goes_by_pattern_keeps_to_its_own_kinds() {
-        let reached = |operation| Vec::from_iter(LogKind::ALL.into_iter().filter(|it| it.rule(operation) != Rule::No));
-        assert_eq!(reached(RedisFlush), [LogKind::RedisStream]);
-        assert_eq!(reached(RedisExpire), [LogKind::RedisStream]);
-        assert_eq!(reached(PolicyForQueues), [LogKind::Queue, LogKind::RabbitStream]);
-        assert_eq!(reached(PolicyForAll), [LogKind::Queue, LogKind::RabbitStream, LogKind::RedisStream]);
+        LogState::unprotected(kind, true).decide(LogOperation::AmqpPolicy).is_ok()
     }
 }

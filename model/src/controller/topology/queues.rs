@@ -1,8 +1,8 @@
 //! Declares and deletes queues.
 //!
 //! Each queue is stored in a topic with one partition. In the default virtual host, the topic has the queue's name if
-//! that is a valid topic name, so Kafka clients can use it too. If such a topic already exists, the queue uses it.
-//! Every other queue gets a topic with a derived name.
+//! that is a valid topic name, so Kafka clients can use it too. If such a topic already exists, the queue uses it,
+//! so the proposer first asks `takeover`. Every other queue gets a topic with a derived name.
 //!
 //! Invariants: no two queues share a topic. Deleting a queue deletes its topic only if the topic was created for it.
 
@@ -13,12 +13,14 @@ use super::error::quoted;
 use super::links::{forget_queue, put_queue};
 use super::name::{check_name, check_reserved, derived_topic_name, is_topic_name, topic_name};
 use super::{EntityKind, NewQueue, Queue, QueueSpec, STREAM_CONFIGS, TopologyError, Vhost, size_of};
+use crate::config::QUEUE_DECLARE;
 use crate::controller::placement::{Loads, Terms};
 use crate::controller::quotas::QuotaKey;
 use crate::controller::topics::NewTopic;
 use crate::controller::{Code, Duty, Error, Image, Topic, topics};
 use crate::exchange::Args;
 use crate::ids::{NodeId, TopicId};
+use crate::level::Level;
 use crate::limits;
 
 /// As in RabbitMQ, a quorum queue has message priorities up to 31, and a message without a priority gets 4.
@@ -243,8 +245,19 @@ pub(super) fn delete_queue(
     forget_queue(image, &queue);
     if let Some(topic) = made {
         topics::remove_topic(image, &topic);
+    } else if !queue.is_stream() && image.settings.has(Level::V8) {
+        mark_topic(image, queue.topic);
     }
     Ok(true)
+}
+
+/// Marks the topic that a deleted queue leaves behind, so that its application can declare the queue again. An
+/// operator's own value of the mark stays.
+fn mark_topic(image: &mut Image, id: TopicId) {
+    let Some(topic) = image.topic_by_id(id) else { return };
+    let mut marked = Topic::clone(topic);
+    marked.configs.entry(QUEUE_DECLARE.to_owned()).or_insert_with(|| "true".to_owned());
+    image.put_topic(marked);
 }
 
 /// Deletes the exclusive queues that clients of `node` declared, except those from the run of the node whose boot id is

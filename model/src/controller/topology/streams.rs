@@ -146,7 +146,7 @@ pub(super) fn declare_stream(
 ) -> Result<bool, TopologyError> {
     let NewStream { queue, declared, origin, may_take_topic } = new;
     if !may_take_topic && image.would_take_topic(vhost, &queue.name) {
-        return Err(TopologyError::AccessRefused(format!("topic '{}' exists already", queue.name)));
+        return Err(TopologyError::topic_exists(&queue.name));
     }
     let known = image.topology.vhost(vhost).and_then(|known| known.queue(&queue.name));
     if let Some(has) = known.filter(|known| known.is_stream()).map(|known| known.spec.as_declared())

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod declared;
+mod owners;
 mod quotas;
 mod sharing;
 mod strings;

@@ -124,7 +124,8 @@ pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report>
 }
 
 async fn plan(handles: &NodeHandles, caller: &Caller, document: Document) -> Result<Plan, ApiError> {
-    let mut draft = handles.queues.topology().draft().await?;
+    let topology = handles.queues.topology();
+    let mut draft = topology.draft().await?;
     let Document { rows, mut report, .. } = document;
     raise_limits(&mut draft, &handles.image(), &rows);
     let mut steps = Vec::new();
@@ -143,7 +144,7 @@ async fn plan(handles: &NodeHandles, caller: &Caller, document: Document) -> Res
             tokio::task::yield_now().await;
         }
         match wanted {
-            Ok(Wanted::Declaration(wanted)) => match draft.declare(wanted) {
+            Ok(Wanted::Declaration(wanted)) => match Box::pin(topology.declare_drafted(&mut draft, wanted)).await {
                 Ok(Some(command)) => steps.push(Step { label, command }),
                 Ok(None) => report.count_taken(label.kind),
                 Err(error) => report.leave_out(label, error),

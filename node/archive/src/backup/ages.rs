@@ -1,4 +1,4 @@
-//! Lifts the age limits of RabbitMQ and Redis streams in the metadata of a backup, for `--keep-expired`.
+//! Lifts the age limits of RabbitMQ streams in the metadata of a backup, for `--keep-expired`.
 //!
 //! An application must declare a stream with the `x-max-age` that the stream has, so the argument stays. A policy's
 //! `max-age` overrides the argument, and the operator can change the policy again.
@@ -22,7 +22,7 @@ pub(super) fn lift_stream_ages(image: &mut Image) {
     for stream in image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
         let policy = policies.of_queue(&image.topology, stream);
         let has_age = stream.stream_limits(policy.as_ref().map(|(_, policy)| &**policy)).age_ms.is_some();
-        if has_age && matches!(stream.kind(), LogKind::RabbitStream | LogKind::RedisStream) {
+        if has_age && stream.kind() == LogKind::RabbitStream {
             let (name, policy) = match policy {
                 Some((name, policy)) => (name.to_string(), Policy::clone(&policy)),
                 None => (FALLBACK_POLICY.to_owned(), fallback_policy()),

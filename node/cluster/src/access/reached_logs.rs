@@ -3,9 +3,7 @@
 //! to every log that the route leads to.
 use model::controller::security::Operation::*;
 use model::controller::security::{Permission, Resource};
-use model::controller::topology::{
-    Arguments, Exchange, NewQueue, NewStream, Origin, Policy, RetentionArguments, TopologyChange, Vhost,
-};
+use model::controller::topology::{Arguments, Exchange, NewQueue, NewStream, Origin, Policy, TopologyChange, Vhost};
 use model::controller::{Image, TopologyCommand};
 use model::exchange::Destination;
 use model::limits::NAME_BYTES_MAX;
@@ -87,9 +85,6 @@ impl<'a> Scope<'a> {
         let taken =
             self.vhost.queues.values().filter(|queue| policy.takes(&queue.spec) && policy.reaches(queue.kind()));
         for queue in taken.filter(|queue| pattern.is_match(&queue.name)) {
-            if queue.stream_limits(Some(policy)) != RetentionArguments::default() {
-                permissions.extend(beyond_grant(queue, AlterConfigs, self.image));
-            }
             // The policy's key steers the letters of a queue that names only an exchange.
             let own = &queue.spec.arguments;
             let names_only_exchange = own.dead_letter_exchange.is_some() && own.dead_letter_routing_key.is_none();

@@ -15,8 +15,8 @@ use self::index::PolicyIndex;
 pub use self::rules::Rules;
 
 /// What an operator is told about a stream of [`Policies::sparing`].
-pub const SPARED_BY_POLICY: &str = "a policy for queues sets no limit on a Redis stream, but still overrides other \
-     matching policies; to limit the stream, set a policy of higher priority with `--apply-to streams`";
+pub const SPARED_BY_POLICY: &str = "policies apply only to RabbitMQ's queues and streams; to limit a Redis stream, set \
+     retention.ms or retention.bytes on its topic with `flotilla topic alter`";
 /// The log of one process names so many such streams. `flotilla policy ls` counts them all.
 const WARNINGS_MAX: usize = 100;
 
@@ -46,20 +46,19 @@ impl Policies {
         rules.within(age_ms, bytes)
     }
 
-    /// The policy of a queue, with its name. If the winner does not reach this kind of log, no other policy takes its
-    /// place: that one may be stricter, and would delete messages.
+    /// The policy of a queue, with its name. Only RabbitMQ's queues and streams have a policy.
     pub fn of_queue(&self, topology: &Topology, queue: &Queue) -> Option<(Arc<str>, Arc<Policy>)> {
         self.winner(topology, queue).filter(|(_, policy)| policy.reaches(queue.kind()))
     }
 
-    /// The name of the policy that wins for a Redis stream and has limits, but does not reach the stream.
+    /// The name of the policy that would limit a Redis stream if that stream were RabbitMQ's.
     pub fn sparing(&self, topology: &Topology, stream: &Queue) -> Option<Arc<str>> {
         if stream.kind() != LogKind::RedisStream {
             return None;
         }
         let (name, policy) = self.winner(topology, stream)?;
         let has_limits = stream.stream_limits(Some(&*policy)) != RetentionArguments::default();
-        (has_limits && !policy.reaches(stream.kind())).then_some(name)
+        has_limits.then_some(name)
     }
 
     fn winner(&self, topology: &Topology, queue: &Queue) -> Option<(Arc<str>, Arc<Policy>)> {

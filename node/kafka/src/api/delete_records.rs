@@ -2,6 +2,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use model::controller::topology::LogOperation;
 use node_cluster::access::Delete;
 use tokio::time::timeout;
 use wire::kafka::messages::delete_records::{
@@ -58,7 +59,11 @@ async fn delete(call: &Call, topic: &Str, asked: &DeleteRecordsPartition) -> Res
     if model::controller::internal::is_internal(topic.as_str()) {
         return Err(ErrorCode::InvalidTopic);
     }
+    call.handles().cluster.settings().learn_protection(topic.as_str()).await.map_err(|_| ErrorCode::RequestTimedOut)?;
     let image = call.handles().image();
+    if image.queue_of_topic(partition.topic).is_some_and(|log| !image.allows(log, LogOperation::KafkaTrim)) {
+        return Err(ErrorCode::PolicyViolation);
+    }
     let node = Some(call.handles().node_id());
     if image.topic_by_id(partition.topic).is_some_and(|topic| !image.configs().cleans_up_by("delete", topic, node)) {
         return Err(ErrorCode::PolicyViolation);

@@ -3,8 +3,8 @@
 //! One command to the controller deletes a queue, but the controller knows nothing about the queue's consumers and
 //! messages. [`QueueDeletion`] therefore first asks the queue's leader how many of each the queue has. It waits until
 //! the queue has sent its pending dead letters to their target queues, because the deletion would discard them. It then
-//! checks the conditions `if-unused` and `if-empty`, checks that the queue is not a sealed (read-only) JetStream
-//! stream, and proposes the deletion.
+//! checks the conditions `if-unused` and `if-empty`, and proposes the deletion. A Redis or NATS stream belongs to its
+//! own protocol, and is never deleted here.
 //!
 //! The check and the deletion are not atomic: a message that arrives between them is deleted with the queue. If the
 //! dead letters make no progress for a few seconds (`LETTERS_STUCK`), the deletion discards them, unless `if-empty` is
@@ -69,6 +69,8 @@ impl QueueDeletion {
         queue: &Permit<Configure, Arc<Queue>>,
         conditions: DeleteIf,
     ) -> Result<u64, NotDeleted> {
+        self.cluster.image().check_kind(queue, LogOperation::AmqpDelete)?;
+
         // Deleting a queue may have to wait for the client's rate limit and for a controller election. Wait before
         // checking `if-unused` and `if-empty`, or the queue could gain consumers or messages between the check and the
         // deletion.
@@ -91,27 +93,16 @@ impl QueueDeletion {
         Ok(counts.ready)
     }
 
-    /// Deletes a queue even if it has consumers, messages or unsent dead letters. Fails if the name belongs to
-    /// something that RabbitMQ clients must not delete, such as a NATS key-value bucket or a read-only JetStream
-    /// stream.
+    /// Deletes a queue even if it has consumers, messages or unsent dead letters. Fails if the name belongs to a
+    /// Redis or NATS stream.
     pub async fn delete_unconditionally(
         &self,
         caller: &Caller,
         queue: &Permit<Configure, Arc<Queue>>,
     ) -> Result<(), NotDeleted> {
         self.cluster.access().throttle_of(caller).mutate().await;
-        self.learn_seal(queue).await?;
         self.cluster.image().check_kind(queue, LogOperation::AmqpDelete)?;
         Ok(self.topology.delete_this_queue(queue).await?)
-    }
-
-    /// Refreshes this node's copy of the cluster metadata if `queue` is a JetStream stream or a NATS key-value bucket.
-    /// A client of another node may just have sealed the stream (made it read-only), which forbids its deletion.
-    pub(super) async fn learn_seal(&self, queue: &Queue) -> Result<(), TopologyFailure> {
-        if queue.kind().has_subjects() && !Box::pin(self.cluster.check_image()).await {
-            return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()));
-        }
-        Ok(())
     }
 
     /// Deletes an exclusive queue whose connection has closed, after waiting for its pending dead letters. The queue is

@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::controller::Image;
 use model::controller::security::Resource;
-use model::controller::topology::{PutStream, Queue, TopologyChange, topic_name};
+use model::controller::topology::{PutStream, Queue, TopologyChange, check_retention, topic_name};
+use model::controller::{Command, ConfigOp, ConfigResource, Image, IncrementalAlterConfigs, IncrementalChange, OpKind};
 use model::named::Named;
 use model::stream::Outline;
 use model::{TopicId, subject};
@@ -38,6 +38,10 @@ pub struct RestoreRequest {
     pub cluster_id: String,
     pub stream: StreamDeclaration,
     pub outline: Outline,
+    /// The configs that decide what the stream's topic deletes. A stream that is sealed or has `deny_purge` accepts a
+    /// shorter retention in no later request.
+    #[serde(default)]
+    pub retention: BTreeMap<String, String>,
     pub dry_run: bool,
 }
 
@@ -101,7 +105,7 @@ impl StreamRestore {
     /// Validates a request to restore a stream from a backup and, unless it is a dry run, creates the empty stream. The
     /// stream rejects publishers until the whole backup has been loaded.
     pub async fn begin(&self, caller: &Caller, request: RestoreRequest) -> Result<RestorePlan, NotRestored> {
-        let RestoreRequest { cluster_id, mut stream, outline, dry_run } = request;
+        let RestoreRequest { cluster_id, mut stream, outline, retention, dry_run } = request;
         let (vhost, name) = (stream.vhost.clone(), stream.name.clone());
         let topic = topic_name(&vhost, &name);
         self.cluster.access().authorize(caller, Write, Resource::topic(&topic))?;
@@ -130,9 +134,34 @@ impl StreamRestore {
         plan.max_bytes = limits.bytes;
         if !dry_run {
             let id = Box::pin(self.create_loading(caller, command.change, &vhost, &name, outline)).await?;
+            Box::pin(self.set_protected_retention(caller, id, retention)).await?;
             plan.topic_id = Some(id.to_string());
         }
         Ok(plan)
+    }
+
+    /// Gives a protected stream that is still loading the retention that it had in the backup. The command sets the
+    /// configs of every other stream itself.
+    async fn set_protected_retention(
+        &self,
+        caller: &Caller,
+        topic: TopicId,
+        retention: BTreeMap<String, String>,
+    ) -> Result<(), NotRestored> {
+        let image = self.cluster.image();
+        let name = image.topic_by_id(topic).ok_or(StreamError::Deleted)?.name.clone();
+        let ops = retention.into_iter().map(|(key, value)| ConfigOp { key, kind: OpKind::Set, value: Some(value) });
+        let changes = vec![IncrementalChange { resource: ConfigResource::Topic(name), ops: ops.collect() }];
+        let command = Command::IncrementalAlterConfigs(IncrementalAlterConfigs { changes, validate_only: false });
+        if check_retention(&image, &command).is_ok() {
+            return Ok(());
+        }
+
+        // If the controller rejects a value, the command learns that when it sets all configs of the topic.
+        let permit = self.cluster.access().authorize(caller, Run, command)?;
+        let reply = self.cluster.metadata().control(permit).await.map_err(TopologyFailure::from)?;
+        self.cluster.metadata().await_on_all_nodes(reply.version).await;
+        Ok(())
     }
 
     /// Returns an up-to-date draft of the metadata, if this node belongs to the cluster with this id.

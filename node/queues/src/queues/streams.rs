@@ -25,7 +25,7 @@ use node_cluster::{Cluster, random_topic_id};
 use node_delivery::{Delivery, StreamError, StreamHandle};
 use parking_lot::Mutex;
 
-use super::{QueueDeletion, QueueTopology, TopologyFailure};
+use super::{QueueTopology, TopologyFailure};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum KeyError {
@@ -64,20 +64,13 @@ pub struct StreamLogs {
     log: Log,
     delivery: Delivery,
     topology: QueueTopology,
-    deletion: QueueDeletion,
     /// The automatically created topics of which this node knows that they have had a record.
     used_topics: Arc<Mutex<BTreeSet<TopicId>>>,
 }
 
 impl StreamLogs {
-    pub(crate) fn new(
-        cluster: Cluster,
-        log: Log,
-        delivery: Delivery,
-        topology: QueueTopology,
-        deletion: QueueDeletion,
-    ) -> Self {
-        Self { cluster, log, delivery, topology, deletion, used_topics: Arc::default() }
+    pub(crate) fn new(cluster: Cluster, log: Log, delivery: Delivery, topology: QueueTopology) -> Self {
+        Self { cluster, log, delivery, topology, used_topics: Arc::default() }
     }
 
     /// Looks up the stream that a Redis key names, and checks that the caller may perform `action` on it. The
@@ -139,10 +132,9 @@ impl StreamLogs {
     }
 
     /// Deletes a stream for a Redis client, including its consumer groups. A newer stream of the same name is not
-    /// affected. Fails for what Redis clients may not delete, such as a RabbitMQ queue or a read-only JetStream stream.
+    /// affected. Fails for a log that another protocol created.
     pub async fn delete(&self, caller: &Caller, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
         self.cluster.access().throttle_of(caller).mutate().await;
-        self.deletion.learn_seal(stream.queue()).await?;
         self.delivery.streams().check_kind(stream, LogOperation::RedisDelete)?;
         Ok(self.topology.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }

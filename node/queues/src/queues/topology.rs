@@ -13,6 +13,7 @@
 //! its expiry, or the declaration waits for the deletion and creates a new queue.
 //!
 //! - `draft` validates many declarations on a copy of the image, for imports, manifests and restores.
+//! - `takeover` commits a declaration, which may take over the Kafka topic of the same name.
 //! - `policies` sets and lists policies, and computes the effective arguments of a queue.
 //! - `exclusive` deletes the exclusive queues that a failed or restarted node has left behind.
 //! - `streams` declares Redis and JetStream streams for imports and restores.
@@ -26,13 +27,14 @@ mod kind;
 mod policies;
 mod report;
 mod streams;
+mod takeover;
 mod values;
 
 use std::sync::Arc;
 
 use futures::future::{OptionFuture, try_join};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use model::controller::security::{Authorization, Resource};
+use model::controller::security::Resource;
 use model::controller::topology::{
     DEFAULT_VHOST, EntityKind, Exchange, ExchangeSpec, GENERATED, NewQueue, NoExchange, Owner, Queue, QueueSpec, Route,
     SUBJECTS_EXCHANGE, TopologyChange, VhostMetadata,
@@ -90,18 +92,6 @@ impl From<Error> for TopologyFailure {
     fn from(error: Error) -> Self {
         TopologyFailure::Unavailable(error.to_string())
     }
-}
-
-/// A queue cannot have the same name as a Kafka topic with several partitions. This appends advice for the user to that
-/// error. The controller cannot add the advice itself, because the result of a replicated command must be the same in
-/// every release.
-fn with_remedy(mut failure: TopologyFailure) -> TopologyFailure {
-    if let TopologyFailure::Refused(TopologyError::Precondition(why)) = &mut failure
-        && why.ends_with("a single partition can be a queue")
-    {
-        why.push_str("; use another name, or delete the topic and declare the queue before producers write to it");
-    }
-    failure
 }
 
 fn default_vhost() -> String {
@@ -207,7 +197,7 @@ impl QueueTopology {
         let gateway = self.delivery.queues();
         let counting = OptionFuture::from(known.as_ref().map(|known| gateway.counts(known)));
         let declaring = self.change(caller, vhost, TopologyChange::DeclareQueue(new));
-        let ((), counted) = try_join(declaring, async { Ok(counting.await) }).await.map_err(with_remedy)?;
+        let ((), counted) = try_join(declaring, async { Ok(counting.await) }).await?;
 
         let Some(queue) = self.queue(vhost, &name) else { return Ok(None) };
         self.warn_unless_stream(&queue);
@@ -345,17 +335,10 @@ impl QueueTopology {
             return self.add_own_vhost(caller, command).await;
         }
 
-        // A new queue with the name of an existing Kafka topic stores its messages in that topic, which needs
-        // permissions on the topic. Only the controller knows for certain whether the topic exists. So first propose
-        // the declaration with the condition that no such topic exists. If that fails and the topic exists, propose it
-        // again without the condition, which checks the permissions on the topic.
-        if self.cluster.access().switches().authorization != Authorization::Open
-            && let Some(change) = command.change.apart()
+        if let Some(new) = command.change.new_queue()
+            && let Some(apart) = command.change.apart()
         {
-            match self.propose(caller, TopologyCommand { vhost: command.vhost.clone(), change }).await {
-                Err(TopologyFailure::Refused(_)) if self.takes_topic(&command.vhost, &command.change) => {}
-                decided => return decided,
-            }
+            return Box::pin(self.commit_declaration(caller, &new.name, &command, apart)).await;
         }
         self.propose(caller, command).await
     }

@@ -27,7 +27,10 @@ pub fn export_image(image: &Image) -> ManifestExport {
     for (&kind, entries) in &mut manifest {
         for fields in entries {
             match kind {
-                EntryKind::Topic => topics::omit_default_replicas(image, fields),
+                EntryKind::Topic => {
+                    topics::omit_default_replicas(image, fields);
+                    topics::state_mark(image, fields);
+                }
                 EntryKind::Stream | EntryKind::Bucket => streams::omit_defaults(kind, fields),
                 EntryKind::User => state_literal_issuer(fields),
                 EntryKind::Queue => state_queue_type(image, fields),
@@ -86,6 +89,11 @@ fn state_queue_type(image: &Image, fields: &mut EntryFields) {
     // An earlier release may have stored an invalid value, which has no effect.
     if queue.spec.ordered_by().is_none() {
         remove_nested(fields, "arguments", "x-ordered-by");
+    }
+    // The limits of a stream on an existing topic have no effect either, and a new declaration rejects them.
+    if queue.is_stream() && !queue.made_topic {
+        remove_nested(fields, "arguments", "x-max-age");
+        remove_nested(fields, "arguments", "x-max-length-bytes");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds the changes of existing objects that no later manifest can undo. `deletions` finds those that delete messages.
 //!
-//! A change needs confirmation if it converts a log, ends its use, or loses data (ADR 055). Other changes are only
-//! reported.
+//! A change needs confirmation if it puts a stream on a topic, ends a log's use, or loses data (ADR 055). Other
+//! changes are only reported.
 
 use std::sync::Arc;
 
@@ -37,15 +37,17 @@ pub async fn find(handles: &NodeHandles, old: &Image, new: &Image, entries: &[En
         match (old.queue_of_topic(topic.id), new.queue_of_topic(topic.id)) {
             (Some(stream), _) => changes.extend(of_stream(old, new, stream)),
             (None, Some(queue)) => {
-                // A run can stop between a topic and the queue that the same manifest declares on it.
-                let is_resumed = lists_topic(entries, topic) && Box::pin(was_never_written(handles, old, topic)).await;
+                // A queue takes only an unused or a marked topic, but a stream takes any. A run can stop between a
+                // topic and the stream that the same manifest declares on it.
+                let is_intended = !queue.is_stream()
+                    || (lists_topic(entries, topic) && Box::pin(was_never_written(handles, topic)).await);
                 let kind = queue.kind();
                 let message = format!(
                     "topic '{}' becomes a {kind}: the {kind}'s consumers receive all of the topic's records, and the \
                      topic cannot get more partitions",
                     topic.name
                 );
-                changes.push(IrreversibleChange { message, needs_confirmation: !is_resumed });
+                changes.push(IrreversibleChange { message, needs_confirmation: !is_intended });
             }
             (None, None) => {}
         }

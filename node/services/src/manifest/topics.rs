@@ -1,18 +1,15 @@
 //! The entries for topics and for the cluster, and the topic configs of queues and streams.
 
-use model::PartitionIndex;
 use model::config;
 use model::controller::image::Configs;
 use model::controller::internal::is_internal;
-use model::controller::topology::{Queue, STREAM_CONFIGS};
+use model::controller::topology::{Queue, STREAM_CONFIGS, check_retention};
 use model::controller::{
     Command, ConfigOp, ConfigResource, CreatePartitions, CreateTopics, CreatedTopic, Image, IncrementalChange,
     MorePartitions, NewTopic, OpKind, Topic, desired,
 };
 use node_base::config::units::{Unit, kafka_setting};
-use node_cluster::access::Permit;
 use node_cluster::{random_topic_id, two_replicas_warning, unknown_setting};
-use node_delivery::StreamHandle;
 use serde_json::{Value, json};
 
 use super::entry::{Entry, Rejection, flatten};
@@ -44,6 +41,23 @@ pub fn omit_default_replicas(image: &Image, fields: &mut EntryFields) {
     if lacks_replicas || fields.get("replicas").and_then(Value::as_u64) == Some(image.default_replication() as u64) {
         fields.remove("replicas");
     }
+}
+
+/// Lets the queue of a converted topic take that topic over in another cluster too. A new topic without configs needs
+/// no mark.
+pub fn state_mark(image: &Image, fields: &mut EntryFields) {
+    if fields.get("name").and_then(Value::as_str).is_some_and(|name| is_converted(image, name))
+        && let Some(Value::Object(configs)) = fields.get_mut("configs")
+        && !configs.is_empty()
+    {
+        configs.insert(config::QUEUE_DECLARE.to_owned(), json!("true"));
+    }
+}
+
+/// Whether a queue has taken over the topic `name`.
+fn is_converted(image: &Image, name: &str) -> bool {
+    let queue = image.topic(name).and_then(|topic| image.queue_of_topic(topic.id));
+    queue.is_some_and(|queue| !queue.made_topic && !queue.is_stream())
 }
 
 /// The configs that were set on the topic of a queue or a stream.
@@ -144,6 +158,8 @@ pub async fn plan_log_configs(planner: &mut Planner<'_>, entry: &Entry<'_>, name
     }
     if Box::pin(is_unused(planner.handles, &planner.original, &topic)).await {
         accepted(alter_configs(vec![change.clone()]).try_on(&mut planner.baseline))?;
+    } else {
+        check_retention(&planner.original, &alter_configs(vec![change.clone()]))?;
     }
     planner.plan.configs.push(change);
     Ok(())
@@ -152,14 +168,12 @@ pub async fn plan_log_configs(planner: &mut Planner<'_>, entry: &Entry<'_>, name
 /// Whether a queue or stream has no topic configs and has never had a message, as after an interrupted run.
 async fn is_unused(handles: &NodeHandles, image: &Image, topic: &Topic) -> bool {
     let has_no_configs = image.queue_of_topic(topic.id).is_some_and(|queue| log_configs(image, queue).is_empty());
-    has_no_configs && was_never_written(handles, image, topic).await
+    has_no_configs && was_never_written(handles, topic).await
 }
 
 /// Whether the leader confirms that a topic with one partition has never had a record.
-pub async fn was_never_written(handles: &NodeHandles, image: &Image, topic: &Topic) -> bool {
-    let Some(log) = StreamHandle::of_partition(image, topic, PartitionIndex(0)) else { return false };
-    let permit = Permit::node(log);
-    handles.queues.delivery().streams().describe(&permit).await.is_ok_and(|view| view.next == 0)
+pub async fn was_never_written(handles: &NodeHandles, topic: &Topic) -> bool {
+    handles.queues.topology().has_had_records(topic).await == Ok(false)
 }
 
 /// Sets the configs of `table` in the draft. Returns those that change.
@@ -169,10 +183,13 @@ fn try_configs(
     table: &str,
     resource: ConfigResource,
 ) -> Result<Option<IncrementalChange>, Rejection> {
-    let current = planner.draft.image().configs().configs_of(&resource)?;
+    let image = planner.draft.image();
+    let current = image.configs().configs_of(&resource)?;
+    let counts_as_marked = matches!(&resource, ConfigResource::Topic(name) if is_converted(image, name));
     let mut ops = Vec::new();
     for (key, value) in read_configs(planner, entry, table, &resource)? {
-        if current.get(&key) != Some(&value) {
+        let is_implied = counts_as_marked && key == config::QUEUE_DECLARE && value == "true";
+        if current.get(&key) != Some(&value) && !is_implied {
             ops.push(ConfigOp { key, kind: OpKind::Set, value: Some(value) });
         }
     }

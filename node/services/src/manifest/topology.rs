@@ -16,6 +16,7 @@ use serde_json::json;
 use super::entry::{Entry, Rejection};
 use super::format::EntryKind;
 use super::inventory::Inventory;
+use super::plan::Step;
 use super::planner::Planner;
 use super::topics::{log_configs, plan_log_configs};
 
@@ -128,14 +129,16 @@ pub async fn plan_queue(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<
         arguments: read_arguments(entry, ArgumentsOf::Queue)?,
     };
     let is_stream: Option<bool> = entry.explicit("stream")?;
+    let before = planner.draft.image().clone();
+    let step = planner.plan.steps.len();
     let declaration =
         if is_stream == Some(false) { Declaration::OrdinaryQueue(queue) } else { Declaration::Queue(queue) };
     planner.declare(entry, declaration)?;
+    if let Some(Step { command: Command::Topology(command), .. }) = planner.plan.steps.get(step) {
+        Box::pin(planner.handles.queues.topology().check_takeover(&before, command)).await?;
+    }
 
     if let Some(queue) = planner.draft.image().topology.vhost(&vhost).and_then(|vhost| vhost.queue(&name)) {
-        if !is_amqp(queue) {
-            return Err(Rejection::of_key("name", format!("'{name}' is a {}, not a queue", queue.kind())));
-        }
         // A client may declare an existing queue without a type as any type, which has no effect.
         let current = queue.spec.arguments.queue_type.as_deref().unwrap_or("classic");
         let wanted = entry.given.get("arguments").and_then(|arguments| arguments["x-queue-type"].as_str());

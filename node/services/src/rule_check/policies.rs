@@ -159,9 +159,8 @@ fn unaffected_match(check: &mut RuleCheck<'_>, vhost_name: &str, vhost: &Vhost, 
     let advice = match kind {
         LogKind::Topic | LogKind::RedisStrings => "a topic has no policy, so use `flotilla topic alter`",
         LogKind::Queue => "a queue needs an apply-to that includes its type, and message-ttl instead of max-age",
-        LogKind::RabbitStream | LogKind::RedisStream => {
-            "a stream needs apply-to streams, and only the keys max-age and max-length-bytes"
-        }
+        LogKind::RabbitStream => "a stream needs apply-to streams, and only the keys max-age and max-length-bytes",
+        LogKind::RedisStream => "a Redis stream has no policy, so set its retention with `flotilla topic alter`",
         LogKind::JetStream | LogKind::Bucket => {
             "a stream of NATS has no policy, so set the limits in its configuration"
         }

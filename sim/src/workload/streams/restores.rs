@@ -137,7 +137,8 @@ async fn begin(handles: NodeHandles, name: String, outline: Outline, has_subject
     let limits = StreamLimits { window_ms: TIME_MS, ..StreamLimits::default() };
     let rules = has_subjects.then(|| SubjectStream { subjects: vec![name.clone()], limits, note: String::new() });
     let stream = StreamDeclaration { vhost: DEFAULT_VHOST.to_owned(), name, rules };
-    let request = RestoreRequest { cluster_id: handles.image().cluster_id.clone(), stream, outline, dry_run: false };
+    let cluster_id = handles.image().cluster_id.clone();
+    let request = RestoreRequest { cluster_id, stream, outline, retention: Default::default(), dry_run: false };
     handles.queues.restore().begin(&Caller::owner(), request).await.is_ok()
 }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use model::config::QUEUE_DECLARE;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
@@ -13,10 +14,34 @@ use crate::plan::{NODES, ORDERS, SHIPMENTS};
 use crate::workload::probes::{consume, delivery};
 use crate::workload::queues::client::{Connection, short};
 use crate::workload::streams::client::{self, Client};
-use crate::workload::{PAUSE, SharedHistory, now};
+use crate::workload::{PAUSE, SharedHistory, admin, now};
 
 const PREFETCH: u16 = 10;
 const GROUP: &str = "packers";
+
+/// Creates the queue's topic with the mark, so that the first worker may take the topic over. At a storage level that
+/// lacks the mark, the queue is declared first.
+pub async fn prepare_queue(configs: &[(&'static str, String)]) {
+    let mut marked = configs.to_vec();
+    marked.push((QUEUE_DECLARE, "true".to_owned()));
+    if admin::create_if_valid(NODES, SHIPMENTS, &marked).await {
+        return;
+    }
+
+    for node in (1..=NODES).cycle() {
+        if declare(node).await.is_ok() {
+            break;
+        }
+        sleep(PAUSE).await;
+    }
+    admin::configure_topic(NODES, SHIPMENTS, configs).await;
+}
+
+async fn declare(node: u32) -> anyhow::Result<Connection> {
+    let mut connection = Connection::open(node).await?;
+    connection.ask(queue::Declare { queue: short(SHIPMENTS), durable: true, ..Default::default() }).await?;
+    Ok(connection)
+}
 
 pub async fn of_queue(history: SharedHistory, mut rng: SmallRng) {
     loop {
@@ -27,8 +52,7 @@ pub async fn of_queue(history: SharedHistory, mut rng: SmallRng) {
 
 /// The first declaration takes the topic with its records, which may be open or aborted by then.
 async fn subscribe(history: &SharedHistory, node: u32) -> anyhow::Result<()> {
-    let mut connection = Connection::open(node).await?;
-    connection.ask(queue::Declare { queue: short(SHIPMENTS), durable: true, ..Default::default() }).await?;
+    let mut connection = declare(node).await?;
     consume(&mut connection, SHIPMENTS, PREFETCH).await?;
     while let Some(message) = delivery(&mut connection, Duration::MAX).await? {
         history.borrow_mut().groups.transactions.see(now(), Reader::Queue, SHIPMENTS, None, &message.body);

@@ -57,8 +57,9 @@ fn a_queue_on_a_shared_topic_returns_with_that_topic_and_its_consumer_groups() {
     let _room = together();
     let source = started(Servers::new(1, &[HASTY_RETENTION]));
     ok(&source, "topic create orders --partitions 1", "");
-    ok(&source, "topic produce orders", "a\nb\n");
+    // The topic is never marked, and the restore needs no mark.
     ok(&source, "queue declare orders -a x-message-ttl=600000", "");
+    ok(&source, "topic produce orders", "a\nb\n");
     ok(&source, "queue purge orders", "");
     client(&source, "age orders 2");
     ok(&source, "group reset billing --topic orders --to 1", "");

@@ -70,10 +70,9 @@ fn the_ttl_of_a_stream_returns_unless_it_is_lifted() {
     assert!(ttl_ms(&source, "timed").is_some_and(|ms| (1..600_000).contains(&ms)));
     assert_eq!(ttl_ms(&source, "kept"), None);
 
-    // A policy of the cluster counts too, although the stream had none.
+    // No policy of the cluster limits a Redis stream.
     ok(&source, "policy set short ^ruled max-age=10m", "");
-    let ruled = run(&source, "restore copy --topic chat --as ruled --keep-expired", "");
-    assert!(ruled.code == 1 && ruled.errors.contains("topic ruled (retention.ms=600000)"), "{}", ruled.errors);
+    ok(&source, "restore copy --topic chat --as ruled --keep-expired", "");
 
     let restored = Servers::new(1, &[]).with_redis();
     let warned = run(&source, &format!("restore copy {} --keep-expired", restored.home.path().display()), "");

@@ -175,7 +175,7 @@ impl NewQueue {
         let cluster_id = admin::cluster_id(&client).await?;
         let admin = admin::address(options, &client).await?;
         let admin = admin.with_context(|| format!("{}; or {AS_TOPIC}", admin::NO_ADDRESS))?;
-        let mut request = QueueRestoreRequest { cluster_id, queue, dry_run: true };
+        let mut request = QueueRestoreRequest { cluster_id, queue, dry_run: true, takes_topic: false };
         let mut plan = begin(&admin, &request).await?;
 
         let backlog = Backlog::count(saved, old)?;
@@ -259,7 +259,8 @@ impl NewQueue {
     /// Declares the queue on the restored topic of the same name, and lets it deliver from `offset` on.
     pub async fn declare_on_topic(&self, offset: i64) -> anyhow::Result<()> {
         let queue = &self.request.queue;
-        api::declare_queue(&self.admin, queue).await?;
+        let request = QueueRestoreRequest { dry_run: false, takes_topic: true, ..self.request.clone() };
+        api::begin_queue_restore(&self.admin, &request).await?;
         api::seek_queue(&self.admin, &queue.name, &json!({ "to": SeekTo::Offset(offset) })).await?;
         self.bind().await;
         Ok(())

@@ -20,7 +20,7 @@ use wire::kafka::batch::Batch;
 use super::admin::{self, NO_ADDRESS, STEP_BATCHES, STEP_BYTES};
 use super::positions::Positions;
 use super::records::{Overdue, SavedLog};
-use super::{Options, Saved, Target};
+use super::{DELETING, Options, Saved, Target};
 use crate::restore::{STRINGS_WARNING, losses};
 
 /// How often a step is sent while no node can say whether it was made.
@@ -45,8 +45,14 @@ pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> an
     let Some(admin) = &admin::address(options, &client).await? else {
         return fall_back(&old, NO_ADDRESS).map(|()| false);
     };
-    let mut request =
-        RestoreRequest { cluster_id, stream: wanted(options, &old), outline: log.machine().outline(), dry_run: true };
+    let outline = log.machine().outline();
+    let mut request = RestoreRequest {
+        cluster_id,
+        stream: wanted(options, &old),
+        outline,
+        retention: BTreeMap::new(),
+        dry_run: true,
+    };
     let Some(mut plan) = preview(admin, &request, &old).await? else { return Ok(false) };
     let expired = confirm_losses(options, saved, &request.stream, &plan, &log)?;
 
@@ -58,6 +64,7 @@ pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> an
     }
     if !options.dry_run {
         request.dry_run = false;
+        request.retention = retention_of(&configs);
         plan = api::begin_restore(admin, &request).await.context("the restore did not begin; run the command again")?;
     }
     warn(options, &old, &request.stream, &plan);
@@ -92,6 +99,10 @@ pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> an
     }
     output::print(options.output.output, &report, |_| output::pairs(&lines))?;
     Ok(true)
+}
+
+fn retention_of(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    DELETING.into_iter().filter_map(|key| Some((key.to_owned(), configs.get(key)?.clone()))).collect()
 }
 
 fn restored_line(new: &StreamDeclaration, records: u64, cursors: u64) -> (&'static str, String) {

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use model::controller::Image;
 use model::controller::security::Resource;
 use model::controller::topology::{Queue, topic_name};
 use node_base::message::BATCH_BYTES_MAX;
 use node_cluster::Policies;
 use node_cluster::access::{Caller, Write};
+use node_delivery::StreamError;
 use serde::{Deserialize, Serialize};
 use storage::codec;
 use wire::kafka::batch::{Batch, BatchError, NO_PRODUCER};
@@ -24,6 +26,10 @@ pub struct QueueRestoreRequest {
     pub cluster_id: String,
     pub queue: QueueDeclaration,
     pub dry_run: bool,
+    /// The restore has filled the topic of the queue's name, and the queue takes that topic over. A dry run ignores
+    /// this, because the topic does not exist yet.
+    #[serde(default)]
+    pub takes_topic: bool,
 }
 
 /// Describes the queue that a restore has declared, or would declare in a dry run. The limits are those of the queue's
@@ -38,6 +44,21 @@ pub struct QueueRestorePlan {
     pub expires_ms: Option<i64>,
     pub max_length: Option<i64>,
     pub max_length_bytes: Option<i64>,
+}
+
+impl QueueRestorePlan {
+    /// Returns `None` if `image` lacks the queue's topic.
+    fn of(image: &Image, queue: &Queue, dry_run: bool) -> Option<Self> {
+        let limits = Policies::default().rules(image, queue).arguments;
+        Some(Self {
+            topic: image.topic_by_id(queue.topic)?.name.clone(),
+            topic_id: (!dry_run).then(|| queue.topic.to_string()),
+            message_ttl_ms: limits.message_ttl_ms,
+            expires_ms: limits.expires_ms,
+            max_length: limits.max_length,
+            max_length_bytes: limits.max_length_bytes,
+        })
+    }
 }
 
 /// A message that was waiting in the backup. One step of a restore is a list of these.
@@ -68,16 +89,19 @@ impl RestoredMessage {
 }
 
 impl StreamRestore {
-    /// Validates a request to restore a queue from a backup and, unless it is a dry run, declares the empty queue.
+    /// Validates a request to restore a queue from a backup and, unless it is a dry run, declares the queue.
     pub async fn begin_queue(
         &self,
         caller: &Caller,
         request: QueueRestoreRequest,
     ) -> Result<QueueRestorePlan, NotRestored> {
-        let QueueRestoreRequest { cluster_id, queue, dry_run } = request;
+        let QueueRestoreRequest { cluster_id, queue, dry_run, takes_topic } = request;
         let (vhost, name) = (queue.vhost.clone(), queue.name.clone());
         self.cluster.access().authorize(caller, Write, Resource::topic(&topic_name(&vhost, &name)))?;
         let mut draft = self.draft_of(&cluster_id).await?;
+        if takes_topic && !dry_run {
+            return Box::pin(self.declare_on_topic(caller, &queue)).await;
+        }
         self.check_free(&vhost, &name)?;
 
         let taken = || NotRestored::Taken(name.clone());
@@ -97,15 +121,18 @@ impl StreamRestore {
             }
         }
 
-        let limits = Policies::default().rules(image, drafted).arguments;
-        Ok(QueueRestorePlan {
-            topic: image.topic_by_id(drafted.topic).ok_or_else(taken)?.name.clone(),
-            topic_id: (!dry_run).then(|| drafted.topic.to_string()),
-            message_ttl_ms: limits.message_ttl_ms,
-            expires_ms: limits.expires_ms,
-            max_length: limits.max_length,
-            max_length_bytes: limits.max_length_bytes,
-        })
+        QueueRestorePlan::of(image, drafted, dry_run).ok_or_else(taken)
+    }
+
+    async fn declare_on_topic(
+        &self,
+        caller: &Caller,
+        queue: &QueueDeclaration,
+    ) -> Result<QueueRestorePlan, NotRestored> {
+        self.topology.convert_restored(caller, queue).await?;
+        let declared = self.topology.queue(&queue.vhost, &queue.name);
+        let plan = declared.and_then(|declared| QueueRestorePlan::of(&self.cluster.image(), &declared, false));
+        plan.ok_or(NotRestored::Stream(StreamError::Deleted))
     }
 
     /// Publishes the messages of one step in order, and waits until all are committed. A repeated step stores them

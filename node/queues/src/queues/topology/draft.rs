@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use model::GroupId;
 use model::controller::quotas::QuotaChange;
-use model::controller::topology::{NewQueue, Queue, TopologyChange, VhostMetadata};
+use model::controller::topology::{LogOperation, NewQueue, Queue, Takeover, TopologyChange, VhostMetadata};
 use model::controller::{self, Command, Image, Outcome, Terms, TopologyCommand, TopologyError};
 use model::named::Named;
 use node_base::retry::Retry;
@@ -52,6 +52,7 @@ pub enum Declaration {
 }
 
 /// A private copy of the cluster metadata, on which declarations are tried before any of them is committed.
+#[derive(Clone)]
 pub struct Draft {
     image: Image,
     terms: Terms,
@@ -83,9 +84,10 @@ impl Draft {
 
     /// Simulates the declaration of a queue, an exchange or a similar object on this private copy of the cluster
     /// metadata. Returns the controller command that would really declare it, or `None` if nothing would change.
+    /// A draft knows no records, so a declaration that takes over a topic also needs [`QueueTopology::check_takeover`].
     ///
     /// # Errors
-    /// The controller would reject the command.
+    /// The controller would reject the command, or the name belongs to another protocol.
     pub fn declare(&mut self, wanted: Declaration) -> Result<Option<TopologyCommand>, TopologyError> {
         let is_ordinary = matches!(wanted, Declaration::OrdinaryQueue(_));
         let (change, vhost) = match wanted {
@@ -95,7 +97,10 @@ impl Draft {
             Declaration::Policy(one) => {
                 (TopologyChange::SetPolicy { policy: one.policy()?, name: one.name }, one.vhost)
             }
-            Declaration::Queue(one) | Declaration::OrdinaryQueue(one) => (one.change()?, one.vhost),
+            Declaration::Queue(one) | Declaration::OrdinaryQueue(one) => {
+                one.check_not_foreign(&self.image)?;
+                (one.change()?, one.vhost)
+            }
             Declaration::Stream(one) => match one.change(&self.image)? {
                 Some(change) => (change, one.vhost),
                 None => return Ok(None),
@@ -119,6 +124,9 @@ impl Draft {
 
         let change = if is_ordinary { change } else { self.image.streams().with_streams(&vhost, change)? };
         let command = TopologyCommand { vhost, change };
+        if let Some(takeover) = Takeover::of(&self.image, &command) {
+            takeover.check(false)?;
+        }
         Ok(self.image.try_topology(command.clone(), &self.terms)?.then_some(command))
     }
 
@@ -151,6 +159,14 @@ impl QueueDeclaration {
             NewQueue { name: self.name.clone(), spec: self.spec()?, topic: random_topic_id(), server_named: false };
         Ok(TopologyChange::DeclareQueue(new))
     }
+
+    /// Rejects the declaration if a Redis or NATS stream has its name. The controller would accept it, but the queue's
+    /// consumers would fail later.
+    pub(super) fn check_not_foreign(&self, image: &Image) -> Result<(), TopologyError> {
+        let known = image.topology.vhost(&self.vhost).and_then(|vhost| vhost.queue(&self.name));
+        let checked = known.map_or(Ok(()), |known| image.check_kind(known, LogOperation::AmqpDefine));
+        checked.map_err(|rejection| TopologyError::Precondition(rejection.to_string()))
+    }
 }
 
 impl QueueTopology {
@@ -177,6 +193,36 @@ impl QueueTopology {
         self.refresh().await?;
         let image = Image::clone(&self.cluster.image());
         Ok(Draft { terms: self.cluster.metadata().terms(&image), image })
+    }
+
+    /// Like [`Draft::declare`], but also asks whether a topic that the declaration would take over has had records.
+    ///
+    /// # Errors
+    /// The declaration would be rejected, or the topic's leader is unreachable. The draft stays as it was.
+    pub async fn declare_drafted(
+        &self,
+        draft: &mut Draft,
+        wanted: Declaration,
+    ) -> Result<Option<TopologyCommand>, TopologyFailure> {
+        let mut changed = draft.clone();
+        let Some(command) = changed.declare(wanted)? else { return Ok(None) };
+        self.check_takeover(draft.image(), &command).await?;
+        *draft = changed;
+        Ok(Some(command))
+    }
+
+    /// Declares a queue on the topic that a restore has just filled. The backup shows that the topic was a queue, which
+    /// counts as the mark, also at a storage level that cannot store the mark.
+    pub(crate) async fn convert_restored(
+        &self,
+        caller: &Caller,
+        wanted: &QueueDeclaration,
+    ) -> Result<(), TopologyFailure> {
+        let command = TopologyCommand { vhost: wanted.vhost.clone(), change: wanted.change()?.in_newest_form() };
+        self.cluster.image().check_order(&command.vhost, &command.change)?;
+        let version = self.propose(caller, command).await?;
+        self.cluster.metadata().await_on_all_nodes(version).await;
+        Ok(())
     }
 
     /// Checks that the caller has the permissions for a planned change, such as a queue to import, without making the

@@ -53,9 +53,9 @@ pub struct PolicyReport {
     /// (`quorum_queues`) applying to if it were set again. Always 0 unless the policy was set while `storage.version`
     /// was below 3.
     pub queues_changed_if_set_again: usize,
-    /// The names of the queues and streams that the policy applies to, by their kind, such as `redis_stream`.
+    /// The names of the queues and streams that the policy applies to, by their kind, such as `rabbitmq_stream`.
     pub reaches: BTreeMap<String, Vec<String>>,
-    /// The Redis streams for which this policy takes precedence but sets no limit, because it applies only to `queues`.
+    /// The Redis streams that this policy matches but does not limit, because policies apply only to RabbitMQ.
     pub spared_redis_streams: Vec<String>,
 }
 

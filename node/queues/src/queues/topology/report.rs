@@ -399,7 +399,10 @@ impl QueueReports {
         caller: &Caller,
         wanted: QueueDeclaration,
     ) -> Result<Arc<Queue>, TopologyFailure> {
-        self.topology.declare_queue(caller, &wanted.vhost, &wanted.name, wanted.spec()?).await
+        let queue = self.topology.declare_queue(caller, &wanted.vhost, &wanted.name, wanted.spec()?).await?;
+        // Declaring an existing stream changes nothing, and has checked that the caller may see the stream.
+        wanted.check_not_foreign(&self.cluster.image())?;
+        Ok(queue)
     }
 
     /// Declares an exchange, and returns its definition as the HTTP API shows it.
