@@ -113,3 +113,25 @@ async fn a_lower_retention_of_offsets_needs_confirmation_once_there_were_groups(
         assert!(to_confirm.iter().all(|change| change.contains("committed offsets")), "{to_confirm:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_with_the_key_streams_applies_to_its_cluster_without_changes() {
+    let node = start().await;
+    let arguments = json!({ "x-queue-type": "stream", "x-message-ttl": 60_000 });
+    let manifest = json!({ "queue": [{ "name": "old", "stream": false, "arguments": arguments }] });
+    let manifest: Manifest = serde_json::from_value(manifest).unwrap();
+    let (_, source) = Box::pin(apply_to_image(node.handles(), Generator::new(0).image(), &manifest)).await;
+    assert!(source.topology.vhost(DEFAULT_VHOST).unwrap().queue("old").unwrap().is_stream_in_name_only());
+    let exported = to_toml(&export_image(&source).manifest);
+    assert!(!exported.contains("streams"), "{exported}");
+
+    // With `streams = false`, an export of 0.5.0 does not give such a queue the key `stream`.
+    for enabled in [false, true] {
+        let old = json!({ "cluster": [{ "streams": enabled }], "queue": [{ "name": "old", "arguments": arguments }] });
+        let old: Manifest = serde_json::from_value(old).unwrap();
+        let (report, after) = Box::pin(apply_to_image(node.handles(), source.clone(), &old)).await;
+        assert!(report.errors.is_empty() && report.changes.is_empty(), "{report:#?}");
+        assert!(report.message_deletions.is_empty() && report.irreversible_changes.is_empty(), "{report:#?}");
+        assert_eq!(to_toml(&export_image(&after).manifest), exported);
+    }
+}

@@ -45,7 +45,8 @@ impl EntryKind {
     /// All keys, in the order of an exported file.
     pub fn keys(self) -> impl Iterator<Item = &'static str> {
         let own = match self {
-            Self::Cluster => "configs",
+            // `streams` has no effect. Every export of 0.5.0 has that key.
+            Self::Cluster => "streams configs",
             Self::Vhost => "description tags default_queue_type",
             Self::Topic => "partitions replicas configs",
             Self::Quota => "limits",
