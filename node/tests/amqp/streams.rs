@@ -38,9 +38,9 @@ async fn an_ordinary_queue_rejects_a_consumer_with_an_argument_for_streams() {
     declare_stream_in_name_only(node.handles(), "old").await;
     let mut client = Frames::channel(&node).await;
 
-    for (name, arguments, words) in [
-        ("untyped", Table::default(), "rabbit_classic_queue: remove the argument"),
-        ("quorum", of_type("quorum"), "rabbit_quorum_queue: remove the argument"),
+    for (name, arguments, ending) in [
+        ("untyped", Table::default(), "of queue type rabbit_classic_queue"),
+        ("quorum", of_type("quorum"), "of queue type rabbit_quorum_queue"),
         ("old", of_type("stream"), "delete the queue and declare it again"),
     ] {
         client.declare(name, arguments).await;
@@ -50,7 +50,7 @@ async fn an_ordinary_queue_rejects_a_consumer_with_an_argument_for_streams() {
             client.send(1, consume(name, argument)).await;
             let text = client.channel_closed(406).await;
             assert!(text.contains(&format!("invalid arg '{argument}' for queue '{name}' in vhost '/'")), "{text}");
-            assert!(text.contains(words), "{text}");
+            assert!(text.ends_with(ending), "{text}");
         }
         has(&node, name, 1).await;
     }

@@ -53,13 +53,14 @@ pub(super) fn reject_stream_arguments(queue: &Queue, arguments: &Table) -> Resul
     let Some(name) = names.into_iter().find(|&name| arguments.get(name).is_some()) else { return Ok(()) };
 
     let queue_type = if queue.spec.arguments.queue_type.as_deref() == Some("quorum") { "quorum" } else { "classic" };
+    // Clients recognize this error by the end of RabbitMQ's text, so only a case that RabbitMQ lacks gets advice.
     let remedy = if queue.is_stream_in_name_only() {
-        "it was created as an ordinary queue; remove the argument, or delete the queue and declare it again"
+        ": it was created as an ordinary queue; remove the argument, or delete the queue and declare it again"
     } else {
-        "remove the argument, or declare a stream with x-queue-type=stream"
+        ""
     };
     let queue = format!("queue '{}' in vhost '{}' of queue type rabbit_{queue_type}_queue", queue.name, queue.vhost);
-    Err(failure!(PreconditionFailed, "invalid arg '{name}' for {queue}: {remedy}"))
+    Err(failure!(PreconditionFailed, "invalid arg '{name}' for {queue}{remedy}"))
 }
 
 fn start(value: &ArgValue, now_ms: i64) -> Result<SubscriptionStart> {
