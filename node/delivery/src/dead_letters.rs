@@ -73,10 +73,10 @@ pub(crate) trait Outbox {
     /// means that routing must be retried later.
     fn targets(&mut self, batch: &Bytes, offset: i64) -> impl Future<Output = Option<Vec<CursorId>>> + Send;
 
-    /// Saves the messages that must not be dropped with their dead letters to `target`, which has been deleted. `None`
-    /// means that the step must be retried later.
-    fn rescue(&self, _target: CursorId) -> impl Future<Output = Option<()>> + Send {
-        std::future::ready(Some(()))
+    /// Saves up to `ROUND_MAX` of the messages that must not be dropped with their dead letters to the deleted
+    /// `target`, and records the progress in `round`. Returns `false` if there is no such message.
+    fn rescue(&self, _target: CursorId, _round: &mut Round) -> impl Future<Output = bool> + Send {
+        std::future::ready(false)
     }
 
     /// Encodes the dead message at `offset` as a record batch for the log `target`. Returns `None` if the message
@@ -91,8 +91,7 @@ pub(crate) async fn round(log: &ServedLog, mut outbox: impl Outbox + Send + Sync
 
     for target in outbox.set(|set| Vec::from_iter(set.targets())).unwrap_or_default() {
         if is_gone(log, outbox.number(), target).await {
-            if outbox.rescue(target).await.is_none() {
-                round.failed = true;
+            if outbox.rescue(target, &mut round).await {
                 continue;
             }
             let letters = outbox.set(|set| set.sendings(target).count()).unwrap_or(0);

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use model::GroupId;
 use model::controller::topology::Queue;
-use model::cursor::ackset::{AckSet, CursorId, Reason};
-use model::limits::DEAD_TARGETS_MAX;
+use model::cursor::ackset::{AckSet, Command, CursorId, Reason};
+use model::limits::{CURSOR_BYTES_MAX, DEAD_TARGETS_MAX};
 use node_base::message::{Content, Death};
 use node_cluster::access::Permit;
 use tokio::time::sleep;
 
-use super::{BACKOFF, Outbox, ROUND_BYTES};
+use super::{BACKOFF, Outbox, ROUND_BYTES, ROUND_MAX, Round};
 use crate::queue::gateway::QueueGateway;
 use crate::served_log::{CURSOR, ServedLog};
 use crate::{Message, PublishError, PublishOptions, Topology};
@@ -44,7 +44,11 @@ impl Outbox for QueueOutbox<'_> {
             self.is_current = self.topology.refresh().await;
             targets = self.is_current.then(|| self.route(batch, offset))?;
         }
-        if targets.is_empty() && self.must_keep(offset) {
+        if targets.is_empty() && self.set(|set| self.must_keep(set, offset))? {
+            // If the cursor rejects the `Resolve` command, every further round would publish another copy.
+            if self.set(rejects_resolve)? {
+                return None;
+            }
             Box::pin(self.put_back(batch, offset)).await;
         }
 
@@ -58,25 +62,28 @@ impl Outbox for QueueOutbox<'_> {
         Some(targets.iter().map(|target| CursorId { group: target.partition_group, queue: CURSOR }).collect())
     }
 
-    async fn rescue(&self, target: CursorId) -> Option<()> {
-        let mut offsets = self.set(|set| Vec::from_iter(set.sendings(target).map(|sending| sending.offset)))?;
-        offsets.retain(|offset| self.must_keep(*offset));
-        offsets.sort_unstable();
+    async fn rescue(&self, target: CursorId, round: &mut Round) -> bool {
+        let sendings = self.set(|set| {
+            Vec::from_iter(set.sendings(target).filter(|sending| self.must_keep(set, sending.offset)).take(ROUND_MAX))
+        });
+        let sendings = sendings.unwrap_or_default();
 
         let records = self.log.context.records();
-        let mut rest = offsets.as_slice();
-        while !rest.is_empty() {
-            let found = records.records_among(self.visible(), &self.log.local, rest, ROUND_BYTES).await.ok()?;
-            let read = rest.partition_point(|offset| *offset < found.upto);
-            if read == 0 {
-                return None;
+        let mut through = None;
+        for sending in &sendings {
+            let wanted = [sending.offset];
+            let found = records.records_among(self.visible(), &self.log.local, &wanted, ROUND_BYTES).await.ok();
+            let Some(found) = found.filter(|found| sending.offset < found.upto) else {
+                round.failed = true;
+                break;
+            };
+            if let Some((_, batch)) = found.batches.get(&sending.offset) {
+                Box::pin(self.put_back(batch, sending.offset)).await;
             }
-            for (offset, (_, batch)) in &found.batches {
-                Box::pin(self.put_back(batch, *offset)).await;
-            }
-            rest = &rest[read..];
+            through = Some(sending.number);
         }
-        Some(())
+        round.commands.extend(through.map(|through| Command::Sent { target, through }));
+        !sendings.is_empty()
     }
 
     fn dead_letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)> {
@@ -114,9 +121,9 @@ impl QueueOutbox<'_> {
     }
 
     /// Whether the message is dead only because of a policy's delivery limit that must not discard it.
-    fn must_keep(&self, offset: i64) -> bool {
+    fn must_keep(&self, set: &AckSet, offset: i64) -> bool {
         let spec = &self.log.queue.spec;
-        let Some(dead) = self.set(|set| set.exception(offset).dead).flatten() else { return false };
+        let Some(dead) = set.exception(offset).dead else { return false };
         let own_max = spec.arguments.failures_max();
         // A message that no consumer can read is rejected for the same reason, but without a failure.
         let is_by_policy = dead.failures > 0 && (own_max == 0 || dead.failures < own_max);
@@ -127,7 +134,9 @@ impl QueueOutbox<'_> {
     async fn put_back(&self, batch: &Bytes, offset: i64) {
         let Some((content, death)) = self.dead(batch, offset) else { return };
         let Ok(batch) = content.to_batch(death.at_ms) else { return };
-        let options = PublishOptions { priority: content.properties.read().priority, ..PublishOptions::default() };
+        // Without `is_kept`, a full queue with `reject-publish-dlx` would store a dead copy at every retry.
+        let priority = content.properties.read().priority;
+        let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
         self.publish_batch(batch, options, std::slice::from_ref(&self.log.queue)).await;
     }
 
@@ -151,4 +160,9 @@ impl QueueOutbox<'_> {
         });
         join_all(sent).await;
     }
+}
+
+/// Whether the cursor is full, and accepts no `Resolve` command until some of its dead letters have been sent.
+fn rejects_resolve(set: &AckSet) -> bool {
+    set.bytes() >= CURSOR_BYTES_MAX && set.targets().any(|target| set.sendings(target).next().is_some())
 }
