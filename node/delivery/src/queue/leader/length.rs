@@ -91,7 +91,9 @@ impl Leader {
         for (end, request) in std::mem::take(&mut self.counting.requests) {
             let awaits_sizes = self.counting.sizes.as_ref().is_some_and(|sizes| sizes.is_about_to_reach(end));
             let is_measured = !awaits_sizes && !self.background.checked.is_about_to_reach(end);
+            // A requeued message is not ready during the check of a policy's delivery limit, but may stay in the queue.
             let may_count = is_measured
+                && !self.background.over_limit.is_busy()
                 && !self.discovery.awaits_living(&self.log.context.router)
                 && (!matches!(request, LengthRequest::Renew(_)) || self.renew());
             match request {
