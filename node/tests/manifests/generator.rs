@@ -48,7 +48,12 @@ impl Generator {
             generator.apply(Command::RegisterNode(node));
         }
         generator.has_streams = generator.one_in(2);
-        let first = FirstLevel { level: Level::NEWEST.number(), security: Vec::new(), streams: false, configs: Default::default() };
+        let first = FirstLevel {
+            level: Level::NEWEST.number(),
+            security: Vec::new(),
+            streams: false,
+            configs: Default::default(),
+        };
         generator.apply(Command::Begin(Named(first)));
         generator
     }

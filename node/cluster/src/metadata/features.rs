@@ -97,7 +97,8 @@ impl Metadata {
     /// Sets a new cluster's format version (`storage.version`) to `level`, which all its initial nodes support. The
     /// same controller command stores the initial users, security settings and configs.
     pub(crate) async fn begin(&self, level: i16) -> Result<(), MetadataChangeError> {
-        let first = FirstLevel { level, security: self.first_security(level), streams: false, configs: first_configs(level) };
+        let first =
+            FirstLevel { level, security: self.first_security(level), streams: false, configs: first_configs(level) };
         for result in outcome::each(self.control(Permit::node(Command::Begin(Named(first)))).await?.outcome)? {
             result?;
         }

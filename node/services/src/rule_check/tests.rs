@@ -89,7 +89,12 @@ fn cluster() -> Arc<Image> {
     let quota = QuotaChange::new(QuotaEntity::of_user("root"), [("request_percentage", Some(50.0))]).unwrap();
     let mut machine = ControllerMachine::new();
     for command in [
-        Command::Begin(Named(FirstLevel { level: Level::NEWEST.number(), security: Vec::new(), streams: false, configs: Default::default() })),
+        Command::Begin(Named(FirstLevel {
+            level: Level::NEWEST.number(),
+            security: Vec::new(),
+            streams: false,
+            configs: Default::default(),
+        })),
         Command::RegisterNode(node),
         Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false }),
         change("shop", TopologyChange::AddVhost),
