@@ -337,8 +337,7 @@ impl StreamGateway {
         self.call(stream, TrimStream { log: stream.group(), trim }).await
     }
 
-    /// Removes records by id (XDEL), and returns how many existed. Kafka clients can still see the records until the
-    /// log start passes them.
+    /// Removes records by id (XDEL), and returns how many existed.
     pub async fn remove(&self, stream: &Permit<Delete, StreamHandle>, ids: &[Id]) -> Result<u64, StreamError> {
         self.check_kind(stream, LogOperation::RedisTrim)?;
         let mut removed = 0;
