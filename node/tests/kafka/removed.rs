@@ -132,5 +132,9 @@ async fn an_amqp_consumer_misses_what_is_removed_while_it_has_no_credit() {
 
     stream.delete([1, 2]);
     consumer.send(1, basic::Ack { delivery_tag, multiple: false }).await;
-    assert_eq!(consumer.delivery().await.2.body, "3");
+    let (delivery_tag, _, second) = consumer.delivery().await;
+    assert_eq!(second.body, "3");
+
+    consumer.send(1, basic::Ack { delivery_tag, multiple: false }).await;
+    assert_eq!(consumer.delivery().await.2.body, "4");
 }

@@ -1,9 +1,10 @@
 //! Pushes the records of a stream to an AMQP consumer, which has no cursor. The consumer's position exists only in the
 //! gateway's memory, and an acknowledgement only returns credit. A subscription buffers at most one page in addition to
-//! the consumer's event channel. If clients can delete single messages from the stream, the subscription buffers
-//! nothing, because a buffered message could be deleted while the consumer has no credit.
+//! the consumer's event channel. A Redis or NATS client may delete a buffered message while the consumer has no credit,
+//! so the subscription asks the leader before it sends such messages, and reads them again if one is missing.
 //!
 //! Invariant: the consumer receives each retained offset once and in order, even across leader changes.
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -71,6 +72,15 @@ struct StreamSubscription {
     sent: u64,
     credit: watch::Receiver<Credit>,
     events: Events,
+}
+
+/// Why a subscription has not sent all messages of a page.
+enum Unsent {
+    ConsumerGone,
+    /// The stream may have deleted some of the messages. `from` is the offset of the first message that was not sent.
+    Outdated {
+        from: i64,
+    },
 }
 
 impl StreamGateway {
@@ -143,34 +153,32 @@ impl StreamSubscription {
 
     /// Reads and sends records until the consumer is gone (`Ok`) or a read fails permanently.
     async fn deliver(&mut self) -> Result<(), StreamError> {
-        let kind = self.stream.queue().kind();
-        let has_deletions = matches!(kind, LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket);
+        let can_delete =
+            matches!(self.stream.queue().kind(), LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket);
         loop {
-            let mut sent_max = usize::MAX;
-            if has_deletions {
-                let Some(free) = self.await_credit().await else { return Ok(()) };
-                sent_max = free;
-            }
-            let read_ahead = self.credit.borrow().limit.max(READ_AHEAD) as usize;
-            let count = if self.filter.is_some() { read_ahead } else { read_ahead.min(sent_max) };
+            let count = self.credit.borrow().limit.max(READ_AHEAD) as usize;
             let span = ReadRange::tail(RangeBound::Offset(self.next), count);
             let Page { entries, rest, seen, .. } = match self.gateway.read(&self.stream, span).await {
                 Err(StreamError::Unavailable(_)) => continue,
                 page => page?,
             };
+            let offsets: Option<Vec<i64>> =
+                can_delete.then(|| entries.iter().map(|entry| entry.position.offset).collect());
 
             // A leader whose log ends before `next` reads from its own end, so skip earlier records and never move
             // `next` backward.
-            let mut wanted: Vec<StreamEntry> = entries.into_iter().filter(|entry| self.wants(entry)).collect();
-            let first_unsent = wanted.get(sent_max).map(|entry| entry.position.offset);
-            wanted.truncate(sent_max);
-            let messages = wanted.into_iter().map(delivered).collect();
-            self.next = first_unsent.unwrap_or(self.next.max(rest.start));
-            if self.send(messages).await.is_none() {
-                return Ok(());
+            let messages = entries.into_iter().filter(|entry| self.wants(entry)).map(delivered).collect();
+            self.next = self.next.max(rest.start);
+            match self.send(messages, offsets.as_deref()).await {
+                Ok(()) => {}
+                Err(Unsent::ConsumerGone) => return Ok(()),
+                Err(Unsent::Outdated { from }) => {
+                    self.next = from;
+                    continue;
+                }
             }
 
-            if rest.is_empty() && first_unsent.is_none() {
+            if rest.is_empty() {
                 self.gateway.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
             } else {
                 // A filter may reject many cached pages in a row, in which case nothing else in this loop yields.
@@ -183,22 +191,43 @@ impl StreamSubscription {
         entry.position.offset >= self.next && self.filter.as_ref().is_none_or(|filter| filter.passes(&entry.record))
     }
 
+    /// Sends a page's messages to the consumer, waiting for credit as needed. If clients can delete single messages
+    /// from the stream, `page_offsets` has the offsets of the page's records, including those that the filter rejects.
+    async fn send(&mut self, messages: Vec<Delivered>, page_offsets: Option<&[i64]>) -> Result<(), Unsent> {
+        let mut is_just_read = self.credit.borrow().free(self.sent) > 0;
+        let mut waiting = messages.into_iter();
+        while waiting.len() > 0 {
+            let free = self.await_credit().await.ok_or(Unsent::ConsumerGone)?;
+            let some: Vec<Delivered> = waiting.by_ref().take(free).collect();
+
+            if !is_just_read && let Some(page_offsets) = page_offsets {
+                let range = some[0].offset..some[some.len() - 1].offset + 1;
+                if !Box::pin(self.is_unchanged(&range, page_offsets)).await {
+                    return Err(Unsent::Outdated { from: range.start });
+                }
+            }
+            is_just_read = false;
+
+            self.sent += some.len() as u64;
+            self.events.send(QueueEvent::Delivered(some)).await.map_err(|_| Unsent::ConsumerGone)?;
+        }
+        Ok(())
+    }
+
     /// Waits until the consumer has credit, and returns how much. Returns `None` if the consumer is gone.
     async fn await_credit(&mut self) -> Option<usize> {
         let sent = self.sent;
         Some(self.credit.wait_for(|credit| credit.free(sent) > 0).await.ok()?.free(sent))
     }
 
-    /// Sends the messages to the consumer, waiting for credit as needed. Returns `None` if the consumer is gone.
-    async fn send(&mut self, messages: Vec<Delivered>) -> Option<()> {
-        let mut waiting = messages.into_iter();
-        while waiting.len() > 0 {
-            let free = self.await_credit().await?;
-            let some: Vec<Delivered> = waiting.by_ref().take(free).collect();
-            self.sent += some.len() as u64;
-            self.events.send(QueueEvent::Delivered(some)).await.ok()?;
-        }
-        Some(())
+    /// Whether the stream still has all records that the page has in `range`. The leader only counts the records, and
+    /// reads no batch.
+    async fn is_unchanged(&self, range: &Range<i64>, page_offsets: &[i64]) -> bool {
+        let below = |end: i64| page_offsets.partition_point(|offset| *offset < end) as u64;
+        let count = below(range.end) - below(range.start);
+
+        let span = ReadRange::tail(RangeBound::START, 0).within(range);
+        self.gateway.read(&self.stream, span).await.is_ok_and(|page| page.left == count)
     }
 }
 
