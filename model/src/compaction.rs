@@ -28,7 +28,7 @@ pub struct Rules {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Work {
     /// The offset after the last record that may be removed.
-    /// The log's last batch always keeps a record, so that readers reach the end.
+    /// A batch always stays at the end of the log, so that readers reach the end.
     pub end: i64,
     /// Bytes that were compacted before and must be moved again.
     pub clean_bytes: u64,

@@ -7,6 +7,7 @@ mod automation_api;
 mod backup;
 mod backup_increments;
 mod clocks;
+mod compaction;
 mod compression;
 mod console;
 mod console_manual;

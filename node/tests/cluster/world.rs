@@ -197,10 +197,15 @@ pub fn request(partition: PartitionRef, batches: Vec<Bytes>) -> AppendRequest {
 
 /// Appends at whichever node leads, however often that changes.
 pub async fn append(nodes: &[&NodeHandles], partition: PartitionRef, value: &str) -> AppendResult {
+    append_batch(nodes, partition, batch(&[value])).await
+}
+
+/// Like [`append`], for a whole batch.
+pub async fn append_batch(nodes: &[&NodeHandles], partition: PartitionRef, batch: Bytes) -> AppendResult {
     let until = Instant::now() + WAIT_TIMEOUT;
     loop {
         for handles in nodes {
-            match handles.log.append(request(partition, vec![batch(&[value])])).await {
+            match handles.log.append(request(partition, vec![batch.clone()])).await {
                 Ok(appended) => return appended,
                 Err(Error::NotLeader { .. } | Error::Unavailable(_) | Error::UnknownPartition | Error::Timeout) => {}
                 Err(error) => panic!("{error}"),

@@ -3,6 +3,7 @@
 //! records and markers. One pass at a time, dirtiest log first, at a bounded rate. A pass may stop anywhere. It moves
 //! more bytes than it frees only if the configs demand it, or the new keys or aborted transactions are too many, or a
 //! disk quota is nearly reached (`relief`).
+mod expiry;
 mod keys;
 mod pass;
 mod pressure;
@@ -21,6 +22,7 @@ use model::controller::{Image, Topic};
 use node_base::router::LocalPartition;
 use tokio::time::sleep;
 
+use self::expiry::Expiry;
 use self::pass::{Outcome, Pass, close_segment};
 use self::pressure::Pressure;
 use self::relief::Relief;
@@ -76,13 +78,14 @@ async fn close_old_segments(log: &Log) {
     closings.for_each_concurrent(CLOSED_AT_ONCE, |local| async move { close_segment(log, &local).await }).await;
 }
 
+/// The compaction rules of a partition whose topic has a `max.compaction.lag.ms`. The default never elapses.
+fn rules_with_lag(log: &Log, local: &LocalPartition, now_ms: i64) -> Option<Rules> {
+    log.compaction_of(local).filter(|rules| rules.segment_ms_max() <= now_ms)
+}
+
 fn has_old_segment(log: &Log, local: &LocalPartition, now_ms: i64) -> bool {
-    let Some(rules) = log.compaction_of(local) else { return false };
-    let opened_by_ms = now_ms.saturating_sub(rules.segment_ms_max());
-    // With the default lag, no segment is old enough, and the log need not be looked at.
-    if opened_by_ms < 0 {
-        return false;
-    }
+    let Some(rules) = rules_with_lag(log, local, now_ms) else { return false };
+    let opened_by_ms = now_ms - rules.segment_ms_max();
     local.raft().space().and_then(|space| space.open_since_ms).is_some_and(|since_ms| since_ms <= opened_by_ms)
 }
 
@@ -92,6 +95,7 @@ impl Log {
         // Logs that were not worth a pass, with the `log_bytes` at which to try again.
         let mut later: BTreeMap<GroupId, u64> = BTreeMap::new();
         let mut relief = Relief::default();
+        let mut expiry = Expiry::default();
         loop {
             sleep(check_interval(&self)).await;
             Box::pin(close_old_segments(&self)).await;
@@ -125,6 +129,7 @@ impl Log {
                     }
                 }
             }
+            Box::pin(expiry.run(&self)).await;
         }
     }
 
@@ -180,23 +185,28 @@ impl Log {
 
     async fn pass(&self, job: Job, pressure: Option<Pressure>) -> Outcome {
         let Job { local, task, work, .. } = job;
-        let (group, metrics) = (local.group(), &self.metrics.compaction);
-        tracing::debug!(group = group.0, end = work.end, dirty = work.dirty_bytes, "starting a compaction");
+        tracing::debug!(group = local.group().0, end = work.end, dirty = work.dirty_bytes, "starting a compaction");
         let outcome = Pass::new(self, &local, task, work, pressure).run().await;
-        match &outcome {
-            Outcome::Finished { moved, read } => {
-                metrics.finished(*moved, read.saturating_sub(*moved), self.clock.wall_ms());
-                tracing::info!(group = group.0, partition = local.name(), end = work.end, moved, read, "compacted");
-            }
-            Outcome::Abandoned(why) => {
-                metrics.abandoned.inc();
-                tracing::info!(group = group.0, partition = local.name(), %why, "a compaction was abandoned");
-            }
-            Outcome::NotWorth => {
-                metrics.not_worth.inc();
-                tracing::debug!(group = group.0, "skipped a compaction that would rewrite more bytes than it frees");
-            }
-        }
+        report(self, &local, work.end, &outcome);
         outcome
+    }
+}
+
+/// Logs and counts how a pass up to the offset `end` has ended.
+fn report(log: &Log, local: &LocalPartition, end: i64, outcome: &Outcome) {
+    let (group, metrics) = (local.group(), &log.metrics.compaction);
+    match outcome {
+        Outcome::Finished { moved, read } => {
+            metrics.finished(*moved, read.saturating_sub(*moved), log.clock.wall_ms());
+            tracing::info!(group = group.0, partition = local.name(), end, moved, read, "compacted");
+        }
+        Outcome::Abandoned(why) => {
+            metrics.abandoned.inc();
+            tracing::info!(group = group.0, partition = local.name(), %why, "a compaction was abandoned");
+        }
+        Outcome::NotWorth => {
+            metrics.not_worth.inc();
+            tracing::debug!(group = group.0, "skipped a compaction that would rewrite more bytes than it frees");
+        }
     }
 }

@@ -15,7 +15,7 @@ use storage::compression::Compressor;
 use tokio::time::{sleep, timeout};
 
 use super::pressure::{Cause, Pressure};
-use super::selection::{Selection, Task, committed_view, survives_at_end};
+use super::selection::{Selection, Task, committed_view, survives_at_end, tombstone_horizon};
 use crate::Error;
 use crate::compression::codec_of;
 use crate::log::Log;
@@ -125,6 +125,32 @@ impl<'a> Pass<'a> {
 
     pub(super) async fn run(mut self) -> Outcome {
         self.go().await.unwrap_or_else(Outcome::Abandoned)
+    }
+
+    /// Moves a log that is compacted up to its end again, without its expired tombstones.
+    pub(super) async fn drop_expired(&mut self) -> Outcome {
+        self.selection.may_empty_last_batch = true;
+        close_segment(self.log, self.local).await;
+        self.move_all().await.unwrap_or_else(Outcome::Abandoned)
+    }
+
+    /// Reads the batches of the pass, and returns the earliest time after `after_ms` at which a tombstone expires.
+    pub(super) async fn next_horizon(&mut self, after_ms: i64) -> Result<Option<i64>, Error> {
+        let mut at = bounds(self.local)?.log_start;
+        let mut earliest: Option<i64> = None;
+        while at < self.end {
+            let chunk = self.chunk(at).await?;
+            earliest = chunk
+                .batches
+                .iter()
+                .filter_map(tombstone_horizon)
+                .filter(|horizon_ms| *horizon_ms > after_ms)
+                .chain(earliest)
+                .min();
+            self.pace(bytes_of(&chunk.batches)).await;
+            at = chunk.to;
+        }
+        Ok(earliest)
     }
 
     async fn go(&mut self) -> Result<Outcome, Abandoned> {

@@ -1,13 +1,14 @@
 //! Which records a compaction pass keeps: the newest of each key, those that cursors need, or all that are present.
 //! Invariants: a tombstone is dropped only when it has expired and no older record of its key is left. An aborted
 //! record wins no key and is never moved. A moved record belongs to no transaction, so no reader needs its marker.
+use bytes::Bytes;
 use model::compaction::{Rules, Work};
 use model::partition::MovedBatch;
 use model::planted::{self, Bug};
 use model::record::{BatchKind, LiveBatch, NO_HORIZON};
 use node_base::message::BATCH_BYTES_MAX;
 use wire::kafka::Batch;
-use wire::kafka::batch::{BatchError, Record};
+use wire::kafka::batch::{BatchError, Marker, Record};
 
 use super::keys::Keys;
 
@@ -50,11 +51,13 @@ pub(super) struct Selection {
     pub(super) needed: Vec<(i64, i64)>,
     /// The last stable offset when that chunk was read.
     pub(super) last_stable: i64,
+    /// Whether the tombstones of the last stable batch expire too. If no record is left there, a marker replaces it.
+    pub(super) may_empty_last_batch: bool,
 }
 
 impl Selection {
     pub(super) fn new(task: Task, key_bytes: usize) -> Self {
-        Self { task, keys: Keys::new(key_bytes), needed: Vec::new(), last_stable: 0 }
+        Self { task, keys: Keys::new(key_bytes), needed: Vec::new(), last_stable: 0, may_empty_last_batch: false }
     }
 
     /// Whether the keys have filled their memory.
@@ -110,6 +113,10 @@ impl Selection {
             tombstones |= keeps && record.value.is_none();
             keeps
         })?;
+        if thinned.is_none() && self.may_empty_last_batch && batch.next_offset >= self.last_stable {
+            return Ok(Some(MovedBatch { bytes: end_marker(batch, view)?, horizon_ms: NO_HORIZON }));
+        }
+
         let horizon_ms = match batch.horizon_ms {
             NO_HORIZON if tombstones => match self.task {
                 Task::Newest(rules) => stamp_ms.saturating_add(rules.tombstone_ms),
@@ -132,15 +139,16 @@ impl Selection {
     }
 
     /// Whether a record is kept: a cursor needs it, or it is the newest of its key and not an expired tombstone.
-    /// Compaction by key drops records without a key, as in Kafka. The tombstones of the last stable batch do not
-    /// expire, because readers learn from that batch where the log ends.
+    /// Compaction by key drops records without a key, as in Kafka. The last stable batch normally keeps its expired
+    /// tombstones, because readers learn from that batch where the log ends.
     fn keeps(&self, record: &Record, batch: &LiveBatch, now_ms: i64) -> bool {
         if let Task::Needed | Task::Present = self.task {
             let after = self.needed.partition_point(|(from, _)| *from <= record.offset);
             return after.checked_sub(1).is_some_and(|place| record.offset < self.needed[place].1);
         }
         let is_past_horizon = batch.horizon_ms != NO_HORIZON && batch.horizon_ms <= now_ms;
-        let expired = is_past_horizon && record.value.is_none() && batch.next_offset < self.last_stable;
+        let may_expire = self.may_empty_last_batch || batch.next_offset < self.last_stable;
+        let expired = is_past_horizon && record.value.is_none() && may_expire;
         record.key.as_ref().is_some_and(|key| self.keys.is_newest(key, record.offset)) && !expired
     }
 }
@@ -149,6 +157,18 @@ impl Selection {
 pub(super) fn survives_at_end(batch: &LiveBatch) -> bool {
     matches!(batch.kind, BatchKind::Data | BatchKind::Marker)
         && records(batch).into_iter().flatten().any(|record| record.key.is_some())
+}
+
+/// When the tombstones of a moved batch expire. A batch keeps its horizon after it has lost them.
+pub(super) fn tombstone_horizon(batch: &LiveBatch) -> Option<i64> {
+    let has_tombstone = batch.horizon_ms != NO_HORIZON && records(batch)?.any(|record| record.value.is_none());
+    has_tombstone.then_some(batch.horizon_ms)
+}
+
+/// A marker at the last offset of `batch`. Readers skip it, and so reach the end of the log.
+fn end_marker(batch: &LiveBatch, view: &Batch) -> Result<Bytes, BatchError> {
+    let marker = Batch::take(&mut Marker::GAP.build(view.header().max_timestamp))?;
+    Ok(marker.placed(batch.next_offset - 1, batch.leader_epoch))
 }
 
 /// Parses a batch. Committed records leave their transaction, since its marker goes.
@@ -169,7 +189,7 @@ fn records(batch: &LiveBatch) -> Option<impl Iterator<Item = Record> + use<>> {
 #[cfg(test)]
 mod tests {
     use wire::compression::Compression;
-    use wire::kafka::batch::{BatchBuilder, Marker};
+    use wire::kafka::batch::BatchBuilder;
 
     use super::*;
 
@@ -224,6 +244,21 @@ mod tests {
         let log = [LiveBatch { horizon_ms: 0, ..log(&[BatchKind::Data]).remove(0) }];
         assert_eq!(moved(BY_KEY, &log, 1), [(0, 0)]);
         assert!(moved(BY_KEY, &log, 2).is_empty());
+    }
+
+    #[test]
+    fn a_marker_replaces_the_last_batch_once_its_tombstones_have_expired() {
+        let batch = LiveBatch { horizon_ms: 5, next_offset: 3, ..log(&[BatchKind::Data]).remove(0) };
+        assert_eq!(tombstone_horizon(&batch), Some(5));
+
+        let selection = Selection { last_stable: 3, may_empty_last_batch: true, ..Selection::new(BY_KEY, 1 << 10) };
+        let left_at = |now_ms| {
+            let mut moved = selection.thin(&batch, &committed_view(&batch).unwrap(), now_ms, now_ms).unwrap().unwrap();
+            let left = Batch::take(&mut moved.bytes).unwrap();
+            left.check_crc().unwrap();
+            (left.header().base_offset, Marker::read(&left), moved.horizon_ms)
+        };
+        assert_eq!([4, 5].map(left_at), [(0, None, 5), (2, Some(Marker::GAP), NO_HORIZON)]);
     }
 
     #[test]
