@@ -7,6 +7,7 @@
 //! Invariants: a rejected batch is not appended, so it uses no sequence numbers. The retry of a stored batch is never
 //! rejected for lack of room. No record of a transaction is dead-lettered on arrival, because it may still be aborted.
 use std::collections::{BTreeSet, VecDeque};
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,13 +22,14 @@ use node_base::retry::Retry;
 use node_base::router::{AppendJob, Committed, Refused};
 use node_peer::rpc::queues::PublishOptions;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Length, Room, expiry_time};
 use crate::served_log::{CURSOR, ServedLog, restricts_producers};
 
-/// How long batches wait for a new leader to open its queue. They use the node's append budget meanwhile.
-const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long batches wait for a queue that is not open, or for a round that makes no progress. They use the node's
+/// append budget meanwhile, which other partitions need too.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Admits the batches that the partition's inbox holds. Never returns.
 pub(crate) async fn admit(log: &ServedLog) {
@@ -73,20 +75,41 @@ struct Submitted {
 impl Waiting<'_> {
     /// Submits or rejects every batch.
     async fn finish(mut self) {
-        let deadline = Instant::now() + OPENING_TIMEOUT;
+        let log = self.log;
+        let deadline = Instant::now() + STALL_TIMEOUT;
         while !self.jobs.is_empty() {
             if self.run_round().await {
                 continue;
             }
 
-            let role = self.log.local.role();
-            if role.leads && Instant::now() < deadline {
+            // Like the partition's actor, keep the batches while the followers may only be late.
+            let may_lead = log.local.role().leads || log.context.router.may_still_lead(&log.local);
+            if may_lead && Instant::now() < deadline {
                 sleep(Retry::POLL.delay()).await;
-                continue;
+            } else {
+                self.reject_all();
             }
-            let refused = if role.leads { Refused::Busy } else { Refused::NotLeader(None) };
-            for job in self.jobs.drain(..) {
-                let _gone = job.reply.send(Err(refused.clone()));
+        }
+    }
+
+    /// Makes the producers retry all batches that are not submitted, including those that the inbox still holds.
+    fn reject_all(&mut self) {
+        let role = self.log.local.role();
+        let refused = if role.leads { Refused::Busy } else { Refused::NotLeader(None) };
+        self.jobs.extend(self.log.local.inbox().take_held(|| true));
+        for job in self.jobs.drain(..) {
+            let _gone = job.reply.send(Err(refused.clone()));
+        }
+    }
+
+    /// Waits for one step of a round. A step lasts as long as the partition has no quorum, so the batches behind it are
+    /// rejected at intervals.
+    async fn wait_for<T>(&mut self, step: impl Future<Output = T>) -> T {
+        let mut step = pin!(step);
+        loop {
+            match timeout(STALL_TIMEOUT, step.as_mut()).await {
+                Ok(result) => return result,
+                Err(_elapsed) => self.reject_all(),
             }
         }
     }
@@ -106,8 +129,8 @@ impl Waiting<'_> {
             return true;
         };
 
-        let _alone = log.queue_loop.admitting.lock().await;
-        let Some(length) = log.queue_loop.length().await else { return false };
+        let _alone = self.wait_for(log.queue_loop.admitting.lock()).await;
+        let Some(length) = self.wait_for(log.queue_loop.length()).await else { return false };
         let mut room = Room { length, max, is_upper_bound: false };
         let mut submitted = Vec::new();
         while let Some(mut job) = self.next_admitted(&rules, Some(&mut room)) {
@@ -118,7 +141,8 @@ impl Waiting<'_> {
         }
 
         for Submitted { outcome, reply } in submitted {
-            let _gone = reply.send(outcome.await.unwrap_or(Err(Refused::Unknown(None))));
+            let outcome = self.wait_for(outcome).await;
+            let _gone = reply.send(outcome.unwrap_or(Err(Refused::Unknown(None))));
         }
         true
     }
