@@ -15,6 +15,7 @@ mod nats;
 mod oauth;
 mod order;
 mod pipelining;
+mod queue_rules;
 mod quotas;
 mod racks;
 mod redis;
