@@ -127,14 +127,15 @@ impl ClusterSettings {
         self.base.image().settings.changes.iter().rev().map(report).collect()
     }
 
-    /// Brings this node's copy of the metadata up to date if `topic` stores a JetStream stream or a bucket. A client of
-    /// another node may just have sealed the stream or set `deny_purge`, which forbids a trim.
+    /// Brings this node's copy of the metadata up to date if one of `topics` stores a JetStream stream or a bucket.
+    /// A client of another node may just have sealed the stream or set `deny_purge`, which forbids a trim.
     ///
     /// # Errors
     /// The controller cannot be reached.
-    pub async fn learn_protection(&self, topic: &str) -> Result<(), Error> {
+    pub async fn learn_protection(&self, topics: &[&str]) -> Result<(), Error> {
         let image = self.base.image();
-        let can_be_protected = image.topic(topic).is_some_and(|topic| image.kind_of(topic).has_subjects());
+        let can_be_protected =
+            topics.iter().any(|name| image.topic(name).is_some_and(|topic| image.kind_of(topic).has_subjects()));
         if can_be_protected && !Box::pin(self.base.check_image_now()).await {
             return Err(Error::Timeout);
         }
@@ -193,7 +194,7 @@ impl ClusterSettings {
         let command = Command::IncrementalAlterConfigs(IncrementalAlterConfigs { changes, validate_only: dry_run });
         let command = self.access.authorize(caller, Run, command)?;
         if let ConfigResource::Topic(topic) = &resource {
-            self.learn_protection(topic).await?;
+            self.learn_protection(&[topic.as_str()]).await?;
         }
         check_retention(&self.base.image(), &command)?;
         let reply = self.metadata.control(command).await?;

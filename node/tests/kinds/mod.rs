@@ -5,17 +5,22 @@ use std::collections::BTreeMap;
 use harness::nats::{Message, Nats};
 use model::controller::ConfigResource;
 use model::controller::topology::VhostMetadata;
+use model::stream::Outline;
 use node::access::Caller;
 use node::cluster::Policies;
 use node::config::Extras;
-use node::queues::Declaration;
+use node::queues::{Declaration, RestoreRequest, StreamDeclaration};
 use serde_json::json;
 use wire::amqp::method::{Method, basic, queue};
 use wire::amqp::{Table, Value};
+use wire::kafka::messages::alter_configs::{AlterConfigsResource, AlterableConfig};
+use wire::kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
+use wire::kafka::messages::{AlterConfigsRequest, DeleteRecordsRequest};
+use wire::kafka::{ErrorCode, Str};
 
 use crate::amqp::frames::{Frames, listening, rules, short};
 use crate::support::free_address;
-use crate::support::node::{Node, start_with_extras, until};
+use crate::support::node::{Node, start_with_extras, try_config, until};
 use crate::unsent::redis::{run, send};
 
 async fn start() -> Node {
@@ -208,15 +213,77 @@ async fn set_topic_config(node: &Node, topic: &str, key: &str, value: &str) -> R
     changed.map(drop).map_err(|error| error.to_string())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn deny_purge_keeps_an_operator_from_shortening_the_retention() {
-    let node = start().await;
-    let mut nats = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
-    nats.ask("STREAM.CREATE.audit", &json!({"subjects": ["audit"], "deny_purge": true}));
+/// The JetStream options that forbid a trim.
+const PROTECTIONS: [&str; 2] = ["deny_purge", "sealed"];
 
-    let rejection = set_topic_config(&node, "audit", "retention.ms", "1").await.unwrap_err();
-    assert!(rejection.contains("deny_purge"), "{rejection}");
-    assert_eq!(set_topic_config(&node, "audit", "max.message.bytes", "2000").await, Ok(()));
+/// Makes a JetStream stream with one message and with `option`, which is also its name.
+fn add_stream_with(node: &Node, option: &str) {
+    let mut nats = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    let mut config = json!({"name": option, "subjects": [option]});
+    nats.ask(&format!("STREAM.CREATE.{option}"), &config);
+    nats.request(Message::new(option, "signed in")).unwrap();
+    config[option] = json!(true);
+    nats.ask(&format!("STREAM.UPDATE.{option}"), &config);
+}
+
+/// The error codes of DeleteRecords for the first record, and of AlterConfigs with a retention of one hour.
+async fn trim_through_kafka(node: &Node, topic: &str) -> [i16; 2] {
+    let mut kafka = node.client().await;
+    let partitions = vec![DeleteRecordsPartition { offset: 1, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: topic.to_owned().into(), partitions, ..Default::default() }];
+    let deleted = kafka.call(2, &DeleteRecordsRequest { topics, ..Default::default() }).await;
+
+    let value = Some(Str::from_static("3600000"));
+    let configs = vec![AlterableConfig { name: Str::from_static("retention.ms"), value, ..Default::default() }];
+    let resource_name = topic.to_owned().into();
+    let resources = vec![AlterConfigsResource { resource_type: 2, resource_name, configs, ..Default::default() }];
+    let altered = kafka.call(2, &AlterConfigsRequest { resources, ..Default::default() }).await;
+    [deleted.topics[0].partitions[0].error_code, altered.responses[0].error_code]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seal_or_deny_purge_keeps_an_operator_from_trimming() {
+    let node = start().await;
+    add_stream_with(&node, "deny_delete");
+    assert_eq!(trim_through_kafka(&node, "deny_delete").await, [0, 0]);
+
+    let mut kafka = node.client().await;
+    for name in PROTECTIONS {
+        add_stream_with(&node, name);
+        assert_eq!(trim_through_kafka(&node, name).await, [ErrorCode::PolicyViolation.code(); 2], "{name}");
+        let rejection = try_config(&mut kafka, 2, name, &[("retention.bytes", "1")]).await.unwrap_err();
+        assert!(rejection.contains("but not trim it"), "{rejection}");
+        let rejection = set_topic_config(&node, name, "retention.ms", "1").await.unwrap_err();
+        assert!(rejection.contains("but not trim it"), "{rejection}");
+
+        assert_eq!(set_topic_config(&node, name, "max.message.bytes", "2000").await, Ok(()));
+        assert!(run(&node, &format!("XLEN {name}")).starts_with(":1\r\n"), "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_gives_a_protected_stream_the_retention_of_its_backup() {
+    let node = start().await;
+    let handles = node.handles();
+    for name in PROTECTIONS {
+        add_stream_with(&node, name);
+        let original = handles.queues.topology().queue("/", name).unwrap();
+        let declaration = StreamDeclaration::of(&handles.image(), &original).unwrap();
+        let copy = format!("{name}-copy");
+        let request = RestoreRequest {
+            cluster_id: handles.image().cluster_id.clone(),
+            stream: StreamDeclaration { name: copy.clone(), ..declaration },
+            outline: Outline { start: 0, next: 1, max_timestamp: 1, max_timestamp_offset: 0 },
+            retention: BTreeMap::from([("retention.ms".to_owned(), "3600000".to_owned())]),
+            dry_run: false,
+        };
+        Box::pin(handles.queues.restore().begin(&Caller::owner(), request)).await.unwrap();
+        assert_eq!(handles.image().topic(&copy).unwrap().configs["retention.ms"], "3600000");
+
+        // The command ends by setting all configs of the backup again.
+        assert_eq!(set_topic_config(&node, &copy, "retention.ms", "3600000").await, Ok(()));
+        assert!(set_topic_config(&node, &copy, "retention.ms", "3599999").await.is_err(), "{name}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -56,12 +56,9 @@ pub(super) async fn alter<A, T: Guarded + Clone>(
     command: impl Fn(Vec<T>) -> Command,
 ) -> Vec<(i8, Str, Option<KafkaError>)> {
     let names: Vec<(i8, Str)> = asked.iter().map(|((kind, name), _)| (*kind, name.clone().into())).collect();
-    for (kind, name) in &names {
-        if *kind == TOPIC {
-            // Without the controller, the change itself fails too.
-            let _or_the_known_protection = call.handles().cluster.settings().learn_protection(name.as_str()).await;
-        }
-    }
+    let topics: Vec<&str> = names.iter().filter(|(kind, _)| *kind == TOPIC).map(|(_, name)| name.as_str()).collect();
+    // Without the controller, the change itself fails too.
+    let _or_the_known_protection = call.handles().cluster.settings().learn_protection(&topics).await;
 
     let items = reject_twice(asked, |(kind, name)| format!("Duplicate resource '{name}' of type {kind} in request."));
     let items = items.into_iter().map(|item| {

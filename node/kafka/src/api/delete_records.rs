@@ -59,7 +59,8 @@ async fn delete(call: &Call, topic: &Str, asked: &DeleteRecordsPartition) -> Res
     if model::controller::internal::is_internal(topic.as_str()) {
         return Err(ErrorCode::InvalidTopic);
     }
-    call.handles().cluster.settings().learn_protection(topic.as_str()).await.map_err(|_| ErrorCode::RequestTimedOut)?;
+    let learned = call.handles().cluster.settings().learn_protection(&[topic.as_str()]).await;
+    learned.map_err(|_| ErrorCode::RequestTimedOut)?;
     let image = call.handles().image();
     if image.queue_of_topic(partition.topic).is_some_and(|log| !image.allows(log, LogOperation::KafkaTrim)) {
         return Err(ErrorCode::PolicyViolation);
