@@ -266,7 +266,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         support: Honoured,
         broker_name: "",
         doc: "Whether declaring a queue of the same name turns this topic into that queue, even if the topic has \
-              configs or has had records.",
+              configs or has had records. It also lets a RabbitMQ stream end the topic's compaction.",
     },
     Key {
         name: "remote.log.copy.disable",

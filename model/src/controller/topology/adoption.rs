@@ -1,36 +1,16 @@
 //! Makes an automatically created topic a Redis stream.
 //!
 //! A Kafka client creates a topic merely by asking for its name. A Redis client that writes to this name must get the
-//! same stream as if it had come first, and not a topic's retention. The controller cannot see the log, so the proposer
-//! checks that the topic never had a record.
+//! same stream as if it had come first, and not a topic's retention. `takeover` decides which topics qualify. The
+//! controller cannot see the log, so the proposer checks that the topic never had a record.
 //!
 //! Invariant: the topic keeps its id and its log. A record that a Kafka producer writes after the proposer's check is
 //! therefore a record of the stream, and Kafka consumers continue to read.
 
-use super::streams::{self, StreamCatalog};
-use super::{DEFAULT_VHOST, NewStream, Origin, Queue, STREAM_CONFIGS, TopologyError, links};
+use super::{DEFAULT_VHOST, NewStream, Origin, Queue, STREAM_CONFIGS, TopologyError, links, streams};
 use crate::controller::placement::Terms;
 use crate::controller::{Image, Topic, topics};
 use crate::ids::TopicId;
-
-impl StreamCatalog<'_> {
-    /// Whether the topic was created automatically with one partition, and has not been put to use since: it has no
-    /// configs, no further partitions and no queue, and belongs to no migration. The topic may have records.
-    pub fn is_adoptable(self, id: TopicId) -> bool {
-        let sections = &self.image.settings.sections;
-        let Some(topic) = self.image.topic_by_id(id) else { return false };
-        let [partition] = &topic.partitions[..] else { return false };
-        if !sections.auto_created_topics.contains(&partition.group.0) {
-            return false;
-        }
-
-        let mut migrated = sections.migrations.values().filter_map(|migration| migration.topics.get(&topic.name));
-        topic.configs.is_empty()
-            && !topic.is_internal()
-            && self.image.queue_of_topic(id).is_none()
-            && !migrated.any(|known| known.id == id)
-    }
-}
 
 pub(super) fn adopt_as_redis_stream(image: &mut Image, id: TopicId, terms: &Terms) -> Result<bool, TopologyError> {
     let adoptable = image.topic_by_id(id).filter(|_| image.streams().is_adoptable(id));

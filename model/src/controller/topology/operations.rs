@@ -4,7 +4,7 @@
 //! Every log therefore has an owner, the protocol that created it. Each [`LogOperation`] has a protocol and an effect,
 //! and [`LogState::decide`] compares these with the owner. What works on every kind of log is no operation here:
 //! reading, appending, acknowledging, and deletion by an operator. `takeover` decides whether a topic may become a
-//! queue, and `retention` whether new configs shorten a log's retention.
+//! queue or a stream, and `retention` whether new configs shorten a log's retention.
 //!
 //! Invariant: apply never asks these rules, so they may change between releases. The node that gets a request asks.
 

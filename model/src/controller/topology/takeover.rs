@@ -1,18 +1,20 @@
-//! Decides whether a new queue or stream may take over the Kafka topic of the same name (ADR 080).
+//! Decides whether a queue or a stream may take over the Kafka topic of the same name (ADR 080).
 //!
 //! A queue turns the topic's records into jobs, so it takes only a topic that nobody has used yet, or that an operator
-//! has marked. A stream only reads the topic, which keeps its own retention. So a stream takes any topic with one
-//! partition, unless the stream has limits.
+//! has marked. A RabbitMQ stream leaves the topic its retention, so it takes any topic with one partition, unless the
+//! stream has limits. It would end compaction, however, so it follows the queue's rule on a compacted topic. A Redis
+//! stream takes only an unused topic that was created automatically.
 //!
-//! Invariant: apply never asks this rule, because stored declarations must replay unchanged.
+//! Invariant: apply never asks [`Takeover`], because stored declarations must replay unchanged. Apply does ask
+//! [`StreamCatalog::is_adoptable`], so that result must be the same in every release.
 
 use std::sync::Arc;
 
 use super::stream_arguments::MAX_AGE;
-use super::{NewStream, TopologyChange, TopologyCommand, TopologyError};
+use super::{NewStream, StreamCatalog, TopologyChange, TopologyCommand, TopologyError};
 use crate::config::QUEUE_DECLARE;
-use crate::controller::migrations::Side;
 use crate::controller::{Image, Topic};
+use crate::ids::TopicId;
 use crate::level::Level;
 
 const STREAM_LIMITS: [&str; 2] = [MAX_AGE, "x-max-length-bytes"];
@@ -27,8 +29,8 @@ pub struct Takeover {
     stream_limit: Option<&'static str>,
     /// The topic stores a queue of another name.
     is_taken: bool,
-    /// A migration is copying another broker's records into the topic.
-    is_mirror: bool,
+    is_compacted: bool,
+    sign_of_use: Option<&'static str>,
     /// The cluster's storage level has the mark.
     can_mark: bool,
 }
@@ -43,15 +45,14 @@ impl Takeover {
         };
         let topic = image.topic(&new.name).filter(|_| image.would_take_topic(&command.vhost, &new.name))?;
 
-        let migrations = image.settings.sections.migrations.values();
-        let mut migrated = migrations.filter_map(|migration| migration.topics.get(&topic.name));
         Some(Self {
             topic: topic.clone(),
             is_stream: stream_arguments.is_some(),
             stream_limit: stream_arguments
                 .and_then(|arguments| STREAM_LIMITS.into_iter().find(|name| arguments.contains_key(*name))),
             is_taken: image.queue_of_topic(topic.id).is_some(),
-            is_mirror: migrated.any(|migrated| migrated.id == topic.id && migrated.side == Side::Source),
+            is_compacted: image.configs().cleans_up_by("compact", topic, None),
+            sign_of_use: sign_of_use(image, topic),
             can_mark: image.settings.has(Level::V8),
         })
     }
@@ -84,24 +85,19 @@ impl Takeover {
                  set the topic's retention"
             ));
         }
-        if self.is_stream || configs.get(QUEUE_DECLARE).is_some_and(|value| value == "true") {
+        let is_marked = configs.get(QUEUE_DECLARE).is_some_and(|value| value == "true");
+        if is_marked || (self.is_stream && !self.is_compacted) {
             return Ok(());
         }
 
-        let obstacle = if !configs.is_empty() {
-            "has configs"
-        } else if self.is_mirror {
-            "is being migrated"
-        } else if has_had_records {
-            "has had records"
+        let Some(sign) = self.sign_of_use.or(has_had_records.then_some("has had records")) else { return Ok(()) };
+        let why = if self.is_stream {
+            "is compacted, and a stream would end its compaction".to_owned()
         } else {
-            return Ok(());
+            format!("{sign}, and does not become a queue")
         };
         let when = if self.can_mark { "" } else { " after `flotilla cluster features finalize`" };
-        refuse(format!(
-            "Kafka topic '{name}' {obstacle}, and does not become a queue. {OTHER_NAME}, or set the topic config \
-             {QUEUE_DECLARE}=true{when}"
-        ))
+        refuse(format!("Kafka topic '{name}' {why}. {OTHER_NAME}, or set the topic config {QUEUE_DECLARE}=true{when}"))
     }
 
     /// Ties the declaration to the topic that was checked. The controller ignores a declaration that names the id of a
@@ -116,4 +112,27 @@ impl Takeover {
         }
         command
     }
+}
+
+impl StreamCatalog<'_> {
+    /// Whether the topic may become a Redis stream, provided that it has never had a record. It must have been created
+    /// automatically with one partition, and still be unused.
+    pub fn is_adoptable(self, id: TopicId) -> bool {
+        let Some(topic) = self.image.topic_by_id(id) else { return false };
+        let [partition] = &topic.partitions[..] else { return false };
+        self.image.settings.sections.auto_created_topics.contains(&partition.group.0)
+            && !topic.is_internal()
+            && self.image.queue_of_topic(id).is_none()
+            && sign_of_use(self.image, topic).is_none()
+    }
+}
+
+/// What shows in the metadata that somebody uses the topic, as words for an error.
+fn sign_of_use(image: &Image, topic: &Topic) -> Option<&'static str> {
+    if !topic.configs.is_empty() {
+        return Some("has configs");
+    }
+    let migrations = image.settings.sections.migrations.values();
+    let mut migrated = migrations.filter_map(|migration| migration.topics.get(&topic.name));
+    migrated.any(|migrated| migrated.id == topic.id).then_some("belongs to a migration")
 }

@@ -233,6 +233,13 @@ impl StreamGateway {
         self.call(stream, StreamTotals { log: stream.group() }).await
     }
 
+    /// Whether the log has ever had a record, even one that is deleted, aborted or in an open transaction.
+    pub async fn has_had_records(&self, stream: &Permit<Describe, StreamHandle>) -> Result<bool, StreamError> {
+        let totals = self.totals(stream).await?;
+        // The view ends before the oldest open transaction.
+        Ok(totals.view.next > 0 || totals.has_transactions)
+    }
+
     /// Returns one page of the records in `span` whose subject matches `pattern`. The page is empty only if no record
     /// matches, and may hold more than `span.count` records.
     pub async fn search(

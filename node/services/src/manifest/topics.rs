@@ -43,8 +43,8 @@ pub fn omit_default_replicas(image: &Image, fields: &mut EntryFields) {
     }
 }
 
-/// Lets the queue of a converted topic take that topic over in another cluster too. A new topic without configs needs
-/// no mark.
+/// Lets the queue or stream of a converted topic take that topic over in a new cluster too. A new topic without configs
+/// needs no mark. A storage level that lacks the mark still accepts its own export, because `try_configs` skips it.
 pub fn state_mark(image: &Image, fields: &mut EntryFields) {
     if fields.get("name").and_then(Value::as_str).is_some_and(|name| is_converted(image, name))
         && let Some(Value::Object(configs)) = fields.get_mut("configs")
@@ -54,10 +54,11 @@ pub fn state_mark(image: &Image, fields: &mut EntryFields) {
     }
 }
 
-/// Whether a queue has taken over the topic `name`.
+/// Whether a queue has taken over the topic `name`, or a stream has ended its compaction.
 fn is_converted(image: &Image, name: &str) -> bool {
-    let queue = image.topic(name).and_then(|topic| image.queue_of_topic(topic.id));
-    queue.is_some_and(|queue| !queue.made_topic && !queue.is_stream())
+    let Some(topic) = image.topic(name) else { return false };
+    let Some(queue) = image.queue_of_topic(topic.id).filter(|queue| !queue.made_topic) else { return false };
+    !queue.is_stream() || image.configs().cleans_up_by("compact", topic, None)
 }
 
 /// The configs that were set on the topic of a queue or a stream.

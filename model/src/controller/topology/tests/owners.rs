@@ -55,12 +55,26 @@ fn a_queue_takes_only_an_unused_or_a_marked_topic() {
 }
 
 #[test]
-fn a_stream_takes_any_topic_unless_it_has_a_limit() {
+fn a_stream_with_a_limit_takes_no_topic() {
     let mut world = world_at(Level::V8);
     world.topic("orders", 1);
     assert_eq!(takeover(&mut world, &[("x-queue-type", "stream")]).check(true), Ok(()));
     let limited = takeover(&mut world, &[("x-queue-type", "stream"), ("x-max-age", "7D")]);
     assert!(words(limited.check(false)).starts_with("x-max-age would have no effect"));
+}
+
+#[test]
+fn a_stream_ends_compaction_only_on_a_marked_topic() {
+    let mut world = world_at(Level::V8);
+    world.topic("orders", 1);
+    let stream = [("x-queue-type", "stream")];
+    world.apply(set_configs("orders", &[("retention.ms", "1000")]));
+    assert_eq!(takeover(&mut world, &stream).check(true), Ok(()));
+
+    world.apply(set_configs("orders", &[("cleanup.policy", "compact,delete")]));
+    assert!(words(takeover(&mut world, &stream).check(false)).contains("would end its compaction"));
+    world.apply(set_configs("orders", &[("cleanup.policy", "compact"), (QUEUE_DECLARE, "true")]));
+    assert_eq!(takeover(&mut world, &stream).check(true), Ok(()));
 }
 
 #[test]

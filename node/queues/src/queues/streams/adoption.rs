@@ -21,12 +21,11 @@ impl StreamLogs {
 
     /// Asks the topic's leader whether the topic never had a record. A deleted topic does not count as unused.
     pub(crate) async fn confirm_unused(&self, topic: &StreamHandle) -> Result<bool, StreamError> {
-        let totals = match self.delivery.streams().totals(&Permit::node(topic.clone())).await {
+        let has_had_records = match self.delivery.streams().has_had_records(&Permit::node(topic.clone())).await {
             Err(StreamError::Deleted) => return Ok(false),
-            totals => totals?,
+            answer => answer?,
         };
-        // The view ends before the records of an open transaction.
-        if totals.view.next == 0 && !totals.has_transactions {
+        if !has_had_records {
             return Ok(true);
         }
 

@@ -87,15 +87,9 @@ impl QueueTopology {
         let Some(log) = StreamHandle::of_partition(&image, topic, PartitionIndex(0)) else { return Ok(true) };
 
         let log = Permit::node(log);
-        match self.delivery.streams().totals(&log).await {
-            // The view ends before the oldest open transaction.
-            Ok(usage) => Ok(usage.view.next > 0 || usage.has_transactions),
-            Err(error) => {
-                let name = &topic.name;
-                Err(TopologyFailure::Unavailable(format!(
-                    "cannot tell whether topic '{name}' has had records: {error}"
-                )))
-            }
-        }
+        self.delivery.streams().has_had_records(&log).await.map_err(|error| {
+            let name = &topic.name;
+            TopologyFailure::Unavailable(format!("cannot tell whether topic '{name}' has had records: {error}"))
+        })
     }
 }
