@@ -206,9 +206,14 @@ pub fn main(protocols: Protocols) -> ExitCode {
             | Command::Context(_)
             | Command::Restore(restore::Options { topic: None, .. })
             | Command::Manual { .. }
-    ) || matches!(&cli.command, Command::Archive(noun) if !noun.verb.asks_cluster())
-        || matches!(&cli.command, Command::Migrate(options) if options.is_dry_run());
-    let chosen = if asks_nobody { Ok(()) } else { chosen.and_then(|()| log_in(&matches)) };
+    ) || matches!(&cli.command, Command::Archive(noun) if !noun.verb.asks_cluster());
+    let mut chosen = if asks_nobody { Ok(()) } else { chosen.and_then(|()| log_in(&matches)) };
+    // The dry run of a migration reads the cluster if it can, and works without one.
+    if matches!(&cli.command, Command::Migrate(options) if options.is_dry_run())
+        && let Err(error) = std::mem::replace(&mut chosen, Ok(()))
+    {
+        output::warn(format!("{error:#}"));
+    }
     let is_login_unusable = chosen.is_err();
     match chosen.and_then(|()| run(cli.command, protocols)) {
         Ok(code) => code,

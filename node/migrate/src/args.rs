@@ -19,12 +19,15 @@ pub struct Options {
     /// Flotilla's addresses for the protocol of the source, comma-separated [default: the advertised addresses]
     #[arg(long, value_name = "ADDRESSES", global = true)]
     pub(crate) target: Option<String>,
-    /// Virtual host in Flotilla for the streams of NATS
+    /// Virtual host in Flotilla for the streams of NATS or the queues of RabbitMQ
     #[arg(long, default_value = "/", global = true)]
     pub(crate) vhost: String,
     /// Maximum bytes to read from the source per second, such as 20MiB
     #[arg(long, value_name = "SIZE", global = true)]
     pub(crate) rate: Option<ByteSize>,
+    /// Give the topic, stream or queue OLD the name NEW in Flotilla. Can be repeated. The migration remembers it
+    #[arg(long, value_name = "OLD=NEW", global = true)]
+    pub(crate) rename: Vec<String>,
     #[command(flatten)]
     pub(crate) source: SourceOptions,
     #[command(subcommand)]
@@ -42,7 +45,8 @@ pub enum Verb {
     /// Assess a source, or start or resume its migration. For Kafka and NATS, keeps copying until it is stopped
     #[command(after_help = "Examples:
   flotilla migrate run kafka://old:9092 --dry-run
-  flotilla migrate run kafka://old:9092 --only 'orders*'")]
+  flotilla migrate run kafka://old:9092 --only 'orders*'
+  flotilla migrate run redis://old:6379 --rename orders=mail-orders")]
     Run(Run),
     /// Show the side, the lag and the problems of each log and group
     #[command(after_help = "Examples:\n  flotilla migrate status")]
@@ -78,7 +82,7 @@ pub struct Run {
     /// The source: kafka://, nats://, redis:// or amqp://, then HOST:PORT. Separate several hosts with commas
     #[arg(id = "run_url", value_name = "URL")]
     pub url: String,
-    /// Only read the source, and report what fits, changes or blocks. Needs no cluster
+    /// Change nothing, and report what fits, changes or blocks. Needs a cluster only to find name clashes
     #[arg(long)]
     pub dry_run: bool,
     /// Only the topics, streams or queues that match this pattern, such as 'orders*'. Can be repeated

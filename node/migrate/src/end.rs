@@ -60,7 +60,8 @@ pub async fn finish(admin: &str, record: &Migration, force: bool, format: Format
     if !logs.is_empty() && !claim::is_running(record, ledger.now_ms()) {
         output::warn("`flotilla migrate run` is not running, so late records at the source may have gone unnoticed");
     }
-    let stopped: BTreeMap<String, String> = notes::get(record, notes::STOPPED).unwrap_or_default();
+    let mut stopped: BTreeMap<String, String> = notes::get(record, notes::STOPPED).unwrap_or_default();
+    stopped.extend(notes::clashes(record));
     for (log, reason) in stopped.iter().filter(|(log, _)| !logs.contains(log)) {
         output::warn(format!("{log} was selected, but has never been copied: {reason}"));
     }

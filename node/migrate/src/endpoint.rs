@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use model::controller::topology::LogKind;
 use node_base::config::Secret;
 use node_base::platform::tls::{self, Identity, Pem};
 use node_client::{Credentials, Mechanism};
@@ -54,6 +55,25 @@ impl Protocol {
             Self::Nats => "nats",
             Self::Redis => "redis",
             Self::Amqp => "amqp",
+        }
+    }
+
+    /// What the users of the protocol call a log.
+    pub fn log_noun(self) -> &'static str {
+        match self {
+            Self::Kafka => "topic",
+            Self::Nats | Self::Redis => "stream",
+            Self::Amqp => "queue",
+        }
+    }
+
+    /// Whether a migration with this protocol creates logs of this kind.
+    pub fn owns(self, kind: LogKind) -> bool {
+        match self {
+            Self::Kafka => kind == LogKind::Topic,
+            Self::Nats => kind.has_subjects(),
+            Self::Redis => kind == LogKind::RedisStream,
+            Self::Amqp => matches!(kind, LogKind::Queue | LogKind::RabbitStream),
         }
     }
 }

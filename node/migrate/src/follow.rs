@@ -131,8 +131,15 @@ impl<S: Source> Follower<'_, S> {
     async fn survey(&self) -> Result<Plan> {
         let claim: Option<Claim> = self.ledger.note(notes::CLAIM);
         let survey = Box::pin(Survey::take(self.source, self.ledger)).await?;
-        self.ledger.save_changed(vec![notes::omitted(survey.omission(&[]).as_deref())]).await?;
+        let mut changes = vec![notes::omitted(survey.omission(&[]).as_deref())];
+        changes.extend(survey.note_foreign_logs());
+        self.ledger.save_changed(changes).await?;
+
         let mut plan = Box::pin(survey.reconcile(|_| claim.is_none())).await?;
+        // During a claim, no log joins, and so none is checked.
+        if claim.is_none() {
+            self.ledger.save_changed(vec![notes::set_clashes(plan.clashes.clone())]).await?;
+        }
         plan.logs.retain(|log, _| claim.as_ref().is_none_or(|claim| !claim.logs.contains(log)));
         Ok(plan)
     }

@@ -25,9 +25,13 @@ use node_tools::credentials::client_of;
 use parking_lot::Mutex;
 use wire::kafka::ApiKey;
 
+use crate::args::is_selected;
+use crate::clash::{Clashes, Target};
+use crate::endpoint::Protocol;
 use crate::ledger::Ledger;
+use crate::rename::Renames;
 use crate::source::{Bounds, Chunk, Fault, Log, Moved, Outcomes, Partition, Positions, Selection, Side, Source};
-use crate::{Context, Verb};
+use crate::{Context, Verb, plan};
 pub use assess::assess;
 use sides::Sides;
 use writer::Writer;
@@ -43,6 +47,18 @@ struct Kafka {
 }
 
 pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
+    let mut kafka = Box::pin(connect(context)).await?;
+    Box::pin(super::drive(&mut kafka, context, verb)).await
+}
+
+/// For the dry run.
+pub async fn find_clashes(context: &Context, target: &Target, renames: &Renames, logs: &[Log]) -> Result<Clashes> {
+    let mut kafka = Box::pin(connect(context)).await?;
+    kafka.set_renames(renames.clone());
+    Box::pin(plan::clashes(&kafka, target, logs)).await
+}
+
+async fn connect(context: &Context) -> Result<Kafka> {
     let source = Client::with(&context.source.addresses.join(","), context.source.credentials.clone());
     let flotilla = client_of(&context.target_addresses().await?.join(","));
     if context.target.is_some() {
@@ -50,12 +66,11 @@ pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
         let found = flotilla.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default();
         ensure!(found.as_str() == cluster.cluster_id, "the target is not this Flotilla cluster: check --target");
     }
-    let kafka = Kafka {
-        sides: Sides { source, flotilla },
+    Ok(Kafka {
+        sides: Sides { source, flotilla, renames: Renames::default() },
         translator: back::Translator::default(),
         configured: Mutex::default(),
-    };
-    Box::pin(super::drive(&kafka, context, verb)).await
+    })
 }
 
 async fn is_supported(source: &Client) -> Result<bool> {
@@ -71,6 +86,15 @@ impl Kafka {
 
 impl Source for Kafka {
     const HAS_WAY_BACK: bool = true;
+    const PROTOCOL: Protocol = Protocol::Kafka;
+
+    fn renames(&self) -> &Renames {
+        &self.sides.renames
+    }
+
+    fn set_renames(&mut self, renames: Renames) {
+        self.sides.renames = renames;
+    }
 
     async fn identity(&self) -> Result<String> {
         let source = &self.sides.source;
@@ -83,11 +107,13 @@ impl Source for Kafka {
     }
 
     async fn select(&self, side: Side, only: &[String]) -> Result<Selection> {
-        configs::select(self.sides.client(side), only).await
-    }
-
-    fn topic_name(&self, log: &str) -> String {
-        log.to_owned()
+        let renames = &self.sides.renames;
+        let is_wanted = |topic: &str| renames.log_on(side, topic).is_some_and(|log| is_selected(only, log));
+        let mut selection = configs::select(self.sides.client(side), is_wanted).await?;
+        for log in &mut selection.logs {
+            log.name = renames.log_on(side, &log.name).unwrap_or_default().to_owned();
+        }
+        Ok(selection)
     }
 
     async fn create(&self, ledger: &Ledger, to: Side, log: &Log) -> Result<()> {
@@ -104,7 +130,7 @@ impl Source for Kafka {
     }
 
     async fn bounds(&self, side: Side, partitions: &[Partition]) -> Outcomes<Bounds> {
-        sides::bounds(self.sides.client(side), partitions).await
+        sides::bounds(&self.sides, side, partitions).await
     }
 
     async fn read(&self, side: Side, ranges: &[(Partition, Range<i64>)], bytes_max: usize) -> Outcomes<Chunk> {
@@ -112,7 +138,7 @@ impl Source for Kafka {
     }
 
     async fn hides_records(&self, side: Side, partition: &Partition) -> Result<bool> {
-        Ok(sides::hides_records(self.sides.client(side), partition).await?)
+        Ok(sides::hides_records(&self.sides, side, partition).await?)
     }
 
     async fn positions(&self, side: Side, logs: &BTreeSet<String>) -> Result<BTreeMap<String, Positions>> {
@@ -144,7 +170,7 @@ impl Source for Kafka {
     }
 
     async fn first_late_offset(&self, ledger: &Ledger, moved: &Moved, end: i64) -> Result<Option<i64>, Fault> {
-        back::first_late_offset(&self.sides.source, ledger, moved, end).await
+        back::first_late_offset(&self.sides, ledger, moved, end).await
     }
 
     fn forget(&self, log: &str) {

@@ -73,6 +73,8 @@ pub struct Ledger {
     node: RefCell<Option<String>>,
     pub fence: RefCell<Fence>,
     record: RefCell<Rc<Migration>>,
+    /// The cluster's other migrations.
+    others: RefCell<Rc<Vec<Migration>>>,
     /// When the record was last requested, and the cluster's time in the response.
     refreshed: Cell<(Instant, i64)>,
     /// Keeps a slow read of the record from undoing a later write in the cache.
@@ -107,6 +109,7 @@ impl Ledger {
             node: RefCell::default(),
             fence: RefCell::new(Fence::None),
             record: RefCell::default(),
+            others: RefCell::default(),
             refreshed: Cell::new((Instant::now(), 0)),
             turn: tokio::sync::Mutex::default(),
         })
@@ -114,6 +117,15 @@ impl Ledger {
 
     pub fn record(&self) -> Rc<Migration> {
         self.record.borrow().clone()
+    }
+
+    pub fn others(&self) -> Rc<Vec<Migration>> {
+        self.others.borrow().clone()
+    }
+
+    /// The admin addresses of all nodes.
+    pub fn nodes(&self) -> &str {
+        &self.nodes
     }
 
     pub fn refreshed_at(&self) -> Instant {
@@ -146,8 +158,9 @@ impl Ledger {
             began.set(Instant::now());
             api::migrations(node)
         };
-        let list = self.call(request).await?;
-        let record = list.migrations.into_iter().find(|record| record.name == self.name).ok_or(Dismissed::Ended)?;
+        let MigrationList { now_ms, mut migrations } = self.call(request).await?;
+        let index = migrations.iter().position(|record| record.name == self.name).ok_or(Dismissed::Ended)?;
+        let record = migrations.remove(index);
         let is_in_charge = match &*self.fence.borrow() {
             Fence::None => true,
             Fence::Epoch(epoch) => record.epoch == *epoch,
@@ -155,7 +168,8 @@ impl Ledger {
         };
         ensure!(is_in_charge, Dismissed::Replaced);
         self.record.replace(Rc::new(record));
-        self.refreshed.set((began.get(), list.now_ms));
+        self.others.replace(Rc::new(migrations));
+        self.refreshed.set((began.get(), now_ms));
         Ok(())
     }
 

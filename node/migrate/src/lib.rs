@@ -9,7 +9,9 @@
 mod args;
 mod assess;
 mod claim;
+mod clash;
 mod copy;
+mod dry_run;
 mod end;
 mod endpoint;
 mod follow;
@@ -23,6 +25,7 @@ mod plan;
 mod positions;
 mod rabbitmq;
 mod redis;
+mod rename;
 mod report;
 mod session;
 mod source;
@@ -32,10 +35,11 @@ mod verify;
 mod way_back;
 mod web;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+use model::controller::topology::DEFAULT_VHOST;
 use node_services::migrations::{Migration, MigrationAction, MigrationSource};
 
 pub use args::Options;
@@ -44,6 +48,7 @@ use endpoint::{Endpoint, Protocol};
 use ledger::{Fence, Ledger};
 use node_tools::output::{self, Format};
 use notes::{LogEntry, Side};
+use rename::Renames;
 use switch::Request;
 
 /// What every verb knows about the two sides.
@@ -53,6 +58,8 @@ pub struct Context {
     pub admin: String,
     /// The virtual host in Flotilla.
     pub vhost: String,
+    /// The values of `--rename`, without those that the migration has stored.
+    pub renames: Renames,
     pub format: Format,
     /// The most bytes to read from the source in a second.
     pub rate: Option<u64>,
@@ -82,20 +89,9 @@ impl Context {
     }
 }
 
-async fn dry_run(context: &Context, run: &Run) -> anyhow::Result<ExitCode> {
-    let protocol = context.source.protocol;
-    ensure!(run.acl_file.is_none() || protocol == Protocol::Kafka, "--acl-file applies only to a Kafka source");
-    let report = match protocol {
-        Protocol::Nats => Box::pin(nats::assess(context, run)).await?,
-        Protocol::Redis => Box::pin(redis::assess(context, run)).await?,
-        Protocol::Amqp => Box::pin(rabbitmq::assess(context, run)).await?,
-        Protocol::Kafka => Box::pin(kafka::assess(context, run)).await?,
-    };
-    report.print(context.format, context.rate)
-}
-
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
-    let Options { admin, output, source, target, vhost, rate, verb } = options;
+    let Options { admin, output, source, target, vhost, rate, rename, verb } = options;
+    let renames = Renames::parse(&rename)?;
     ensure!(rate.is_none_or(|rate| rate.0 > 0), "--rate must be more than 0");
     let named = source.url.as_deref().map(|url| Endpoint::new(url, &source)).transpose()?.map(|named| named.url);
     let chosen = async || choose(&admin.admin, named.as_deref()).await;
@@ -104,6 +100,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             source: Endpoint::new(url, &source)?,
             admin: admin.admin.clone(),
             vhost: vhost.clone(),
+            renames: renames.clone(),
             format: output.output,
             rate: rate.map(|rate| rate.0),
             target: target.clone(),
@@ -115,13 +112,19 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         (Verb::Status, _) => {
             let mut list = ledger::list(&admin.admin).await?;
             list.migrations.retain(|record| named.as_ref().is_none_or(|url| *url == record.source.url));
+            if let [record] = &list.migrations[..] {
+                renames.check_stored(record)?;
+            }
             return status::print(&list, &ledger::topics(&admin.admin).await?, output.output);
         }
         (Verb::Abort(logs), _) => {
-            return Box::pin(end::abort(&admin.admin, &chosen().await?, &logs.topics, output.output)).await;
+            let record = chosen().await?;
+            renames.check_stored(&record)?;
+            return Box::pin(end::abort(&admin.admin, &record, &logs.topics, output.output)).await;
         }
         (Verb::Finish { force }, _) => {
             let record = chosen().await?;
+            renames.check_stored(&record)?;
             if !force && !redis::sides(&record)?.is_empty() {
                 Box::pin(redis::verify_before_finish(&context_for(&record.source.url)?)).await?;
             }
@@ -131,9 +134,13 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         (_, None) => chosen().await?.source.url,
     };
     let context = context_for(&url)?;
+    ensure!(
+        context.vhost == DEFAULT_VHOST || matches!(context.source.protocol, Protocol::Nats | Protocol::Amqp),
+        "Kafka and Redis clients use only the virtual host '/': omit --vhost. Use --rename if a name is taken"
+    );
     match (&verb, context.source.protocol) {
         (Verb::Run(run), _) if run.dry_run => tokio::select! {
-            code = Box::pin(dry_run(&context, run)) => code,
+            code = Box::pin(dry_run::run(&context, run)) => code,
             // Dropping the dry run deletes the data of its temporary node.
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("the dry run was interrupted")),
         },
@@ -158,34 +165,44 @@ async fn choose(admin: &str, url: Option<&str>) -> anyhow::Result<Migration> {
 fn select_logs(record: &Migration, patterns: &[String]) -> anyhow::Result<BTreeMap<String, LogEntry>> {
     let mut logs = notes::logs(record);
     for pattern in patterns {
-        let is_known = logs.keys().any(|log| is_selected(std::slice::from_ref(pattern), log));
-        ensure!(is_known, "no log of the migration matches {pattern}: see `flotilla migrate status`");
+        let matches = |log: &String| is_selected(std::slice::from_ref(pattern), log);
+        if logs.keys().any(matches) {
+            continue;
+        }
+        match notes::clashes(record).into_iter().find(|(log, _)| matches(log)) {
+            Some((log, clash)) => bail!("{log} is not in the migration: {clash}"),
+            None => bail!("no log of the migration matches {pattern}: see `flotilla migrate status`"),
+        }
     }
     logs.retain(|log, _| is_selected(patterns, log));
     Ok(logs)
 }
 
 /// Runs a verb with the copy loop.
-async fn drive(source: &impl source::Source, context: &Context, verb: &Verb) -> anyhow::Result<ExitCode> {
+async fn drive(source: &mut impl source::Source, context: &Context, verb: &Verb) -> anyhow::Result<ExitCode> {
     // A wrong address or password fails here, before anything is retried.
     let identity = source.identity().await?;
     let is_same = async |record: &Migration| {
-        if !identity.is_empty() {
-            return Ok(record.source.identity == identity);
-        }
-        let entries = notes::logs(record);
-        let logs = source.select(Side::Source, &[]).await?.logs;
-        Ok(logs.iter().any(|log| entries.get(&log.name).is_some_and(|it| it.identity.as_ref() == Some(&log.identity))))
+        let logs = if identity.is_empty() { source.select(Side::Source, &[]).await?.logs } else { Vec::new() };
+        anyhow::Ok(began_with(record, &identity, &logs))
     };
     let known = Box::pin(find(context, is_same)).await?;
     if let Verb::Run(run) = verb {
-        let ledger = start(context, known, identity, Some(run)).await?;
-        return Box::pin(follow::run(source, &ledger, context.rate)).await;
+        let mut names = BTreeSet::new();
+        if !context.renames.is_empty() {
+            names.extend(Box::pin(source.select(Side::Source, &[])).await?.logs.into_iter().map(|log| log.name));
+        }
+        let ledger = Box::pin(start(context, known, identity, Some(run), names)).await?;
+        source.set_renames(Renames::stored(&ledger.record()));
+        return Box::pin(follow::run(&*source, &ledger, context.rate)).await;
     }
 
     let known = known.with_context(|| unknown_source(context))?;
     let ledger = &Ledger::new(&context.admin, &known.name).await?;
     ledger.refresh().await?;
+    context.renames.check_stored(&ledger.record())?;
+    source.set_renames(Renames::stored(&ledger.record()));
+    let source = &*source;
     ledger.save(Vec::from_iter(way_back::choose(&ledger.record(), None))).await?;
     let request = match verb {
         Verb::Cutover(Cutover { set, no_rollback, accept_gaps }) => {
@@ -199,18 +216,29 @@ async fn drive(source: &impl source::Source, context: &Context, verb: &Verb) -> 
             let mut plan = survey.plan(None);
             plan.logs.retain(|log, _| logs.contains_key(log));
             plan.stopped.retain(|log, _| logs.contains_key(log));
+            let mut clashes = notes::clashes(&ledger.record());
             for (log, _) in
                 plan.unjoined.iter().filter(|(log, side)| **side == Side::Source && is_selected(topics, log))
             {
-                plan.stopped.insert(log.clone(), "the log is not copied".to_owned());
+                let clash = clashes.remove(log).map(|clash| format!(": {clash}")).unwrap_or_default();
+                plan.stopped.insert(log.clone(), format!("the log is not copied{clash}"));
             }
             let board = &session::Board::default();
             let session = session::Session { source, ledger, board, plan: &plan, rate: context.rate };
             return Box::pin(verify::run(&session, context.format)).await;
         }
-        _ => anyhow::bail!("this command does not use the source"),
+        _ => bail!("this command does not use the source"),
     };
     Box::pin(switch::run(source, ledger, context, request)).await
+}
+
+/// Whether a migration began with the source that has this identity, or, without an identity, one of these logs.
+fn began_with(record: &Migration, identity: &str, logs: &[source::Log]) -> bool {
+    if !identity.is_empty() {
+        return record.source.identity == identity;
+    }
+    let entries = notes::logs(record);
+    logs.iter().any(|log| entries.get(&log.name).is_some_and(|it| it.identity.as_ref() == Some(&log.identity)))
 }
 
 /// The name that a new migration from the source gets. Each database of a Redis server is a source of its own.
@@ -251,12 +279,14 @@ fn unknown_source(context: &Context) -> String {
     )
 }
 
-/// Creates or resumes the migration, and fences an earlier `run`.
+/// Creates or resumes the migration, and fences an earlier `run`. `logs` are the names of all logs of the source, and
+/// are needed only to check `--rename`.
 async fn start(
     context: &Context,
     known: Option<Migration>,
     identity: String,
     run: Option<&Run>,
+    mut logs: BTreeSet<String>,
 ) -> anyhow::Result<Ledger> {
     let url = context.source.url.clone();
     if let Some(known) = known.as_ref().filter(|known| known.source.url != url) {
@@ -267,7 +297,16 @@ async fn start(
     let mut changes = vec![notes::unset(notes::LAGS)];
     changes.extend(way_back::choose(&known, run.and_then(|run| run.append_only)));
     // A restart without the option must not begin to copy everything.
-    let only = run.map(|run| run.only.clone()).filter(|only| !only.is_empty()).unwrap_or(known.source.only);
+    let only = run.map(|run| run.only.clone()).filter(|only| !only.is_empty()).unwrap_or(known.source.only.clone());
+
+    logs.retain(|log| is_selected(&only, log));
+    let protocol = context.source.protocol;
+    let is_copied = |log: &str| notes::has_copied(&known, log);
+    let renames = Renames::stored(&known).extended(&context.renames, protocol, &logs, is_copied)?;
+    changes.extend(renames.to_notes(protocol));
+    for (old, new) in renames.0.iter().filter(|_| run.is_some()) {
+        output::note(format!("{old} has the name {new} in Flotilla"));
+    }
 
     let ledger = Ledger::new(&context.admin, &known.name).await?;
     let start = MigrationAction::Start(MigrationSource { url, identity, only });

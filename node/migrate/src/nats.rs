@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::join_all;
-use model::controller::topology::{DEFAULT_VHOST, topic_name};
+use model::controller::topology::DEFAULT_VHOST;
 use model::stream::{RetentionPolicy, StreamLimits};
 use node_base::config::Secret;
 use node_base::message::BATCH_BYTES_MAX;
@@ -28,10 +28,13 @@ use serde_json::json;
 use wire::kafka::batch::Batch;
 
 use crate::args::is_selected;
+use crate::clash::{Clashes, Target};
+use crate::endpoint::Protocol;
+use crate::rename::Renames;
 use crate::source::{
     Bounds, Chunk, Fault, Log, Moved, Outcomes, Partition, Position, Positions, Selection, Side, Source,
 };
-use crate::{Context, Verb, ledger::Ledger};
+use crate::{Context, Verb, ledger::Ledger, plan};
 use api::{Listing, Stream};
 pub use assess::assess;
 use client::Client;
@@ -41,6 +44,18 @@ const LISTED_DELETIONS_MAX: u64 = 100_000;
 const READ_ONLY: &str = "a NATS source is never changed";
 
 pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
+    let mut nats = Box::pin(connect(context)).await?;
+    Box::pin(super::drive(&mut nats, context, verb)).await
+}
+
+/// For the dry run.
+pub async fn find_clashes(context: &Context, target: &Target, renames: &Renames, logs: &[Log]) -> Result<Clashes> {
+    let mut nats = Box::pin(connect(context)).await?;
+    nats.set_renames(renames.clone());
+    Box::pin(plan::clashes(&nats, target, logs)).await
+}
+
+async fn connect(context: &Context) -> Result<Nats<'_>> {
     let mut login = node_tools::credentials::for_clients();
     if context.vhost != DEFAULT_VHOST {
         let (name, password) = login.user.unwrap_or_else(|| (String::new(), Secret::new("")));
@@ -48,8 +63,7 @@ pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
     }
     let flotilla = Client::new(Side::Flotilla, context.target_addresses().await?, login);
     let source = source_client(context);
-    let nats = Nats { context, source, flotilla, rules: Mutex::default(), in_use: Mutex::default() };
-    Box::pin(super::drive(&nats, context, verb)).await
+    Ok(Nats { context, source, flotilla, rules: Mutex::default(), in_use: Mutex::default() })
 }
 
 fn source_client(Context { source, .. }: &Context) -> Client {
@@ -92,7 +106,7 @@ impl Nats<'_> {
         if let Some(limit) = original.limit("max_bytes") {
             config["max_bytes"] = limit.max(mirror.state.bytes).into();
         }
-        let updated: Stream = self.flotilla.call(&format!("STREAM.UPDATE.{}", original.name()), &config).await?;
+        let updated = self.flotilla.put_stream("UPDATE", original.name(), config).await?;
         self.remember_rules(Side::Flotilla, &updated);
         Ok(())
     }
@@ -100,6 +114,19 @@ impl Nats<'_> {
 
 impl Source for Nats<'_> {
     const HAS_WAY_BACK: bool = false;
+    const PROTOCOL: Protocol = Protocol::Nats;
+
+    fn vhost(&self) -> &str {
+        &self.context.vhost
+    }
+
+    fn renames(&self) -> &Renames {
+        &self.flotilla.renames
+    }
+
+    fn set_renames(&mut self, renames: Renames) {
+        self.flotilla.renames = renames;
+    }
 
     async fn identity(&self) -> Result<String> {
         // A server's id changes with each start. Connecting still reports a wrong address or password at once.
@@ -116,13 +143,7 @@ impl Source for Nats<'_> {
         let names: BTreeSet<_> = streams.iter().map(Stream::name).collect();
         self.rules.lock().retain(|(owner, name), _| *owner != side || names.contains(name.as_str()));
         streams.iter().for_each(|stream| self.remember_rules(side, stream));
-        let logs = streams.iter().map(|stream| Log {
-            name: stream.name().to_owned(),
-            identity: stream.created.clone(),
-            partitions: 1,
-            is_sparse: true,
-            tombstone_retention: None,
-        });
+        let logs = streams.iter().map(Stream::to_log);
         let offline = offline.into_iter().map(|name| Log { name, ..Log::default() });
         let logs = logs.chain(offline).filter(|log| is_selected(only, &log.name)).collect();
         Ok(Selection { logs, omitted: BTreeMap::new() })
@@ -136,10 +157,6 @@ impl Source for Nats<'_> {
         let copies = self.flotilla.read(log, offset..offset + 1, 1).await?.batches;
         let content = |batch: &Batch| (batch.header().base_timestamp, batch.body());
         Ok(copies.first().map(content) == Some(content(first)))
-    }
-
-    fn topic_name(&self, log: &str) -> String {
-        topic_name(&self.context.vhost, log)
     }
 
     async fn create(&self, _ledger: &Ledger, to: Side, log: &Log) -> Result<()> {

@@ -25,6 +25,18 @@ pub const OMITTED: &str = "omitted";
 pub const STOPPED: &str = "stopped";
 /// The logs that Flotilla had at the first cutover. Any later log is also created at the source.
 pub const EARLIER_LOGS: &str = "earlier_logs";
+/// The names of `--rename`.
+pub const RENAMES: &str = "renames";
+/// Why a selected log clashes with what the cluster has, by log. Unlike [`STOPPED`], this holds without `run`.
+const CLASHES: &str = "clashes";
+/// Precedes the key of a Redis stream that has moved.
+pub const REDIS_STREAM: &str = "redis-stream/";
+/// The last id that a copy of a Redis stream has set out to write. An interrupted copy leaves entries up to there.
+pub const REDIS_ATTEMPT: &str = "redis-attempt/";
+/// Looks like the note of a stream to the command of release 0.5.0, which fails to read it.
+pub const REDIS_VERSION_GUARD: &str = "redis-stream/\0";
+/// Every node holds the clashes in its metadata.
+const CLASHES_MAX: usize = 1_000;
 /// Retention can overtake a slow copy again and again. The last gap of a partition then spans all later ones.
 const GAPS_MAX: usize = 8;
 
@@ -210,6 +222,29 @@ pub fn logs(record: &Migration) -> BTreeMap<String, LogEntry> {
     let names = record.notes.keys().filter(|key| key.ends_with("/entry")).filter_map(|key| log_of(key));
     let entries = names.filter_map(|log| Some((log.to_owned(), get::<LogEntry>(record, &entry_key(log))?)));
     entries.filter(|(_, entry)| record.topics.contains_key(&entry.topic)).collect()
+}
+
+/// Whether a log has joined the migration, or the copy of a Redis stream has begun.
+pub fn has_copied(record: &Migration, log: &str) -> bool {
+    let keys = [entry_key(log), format!("{REDIS_STREAM}{log}"), format!("{REDIS_ATTEMPT}{log}")];
+    keys.iter().any(|key| record.note(key).is_some())
+}
+
+/// The keys of the Redis streams that have moved.
+pub fn redis_streams(record: &Migration) -> impl Iterator<Item = &str> {
+    record.notes.keys().filter(|key| *key != REDIS_VERSION_GUARD).filter_map(|key| key.strip_prefix(REDIS_STREAM))
+}
+
+/// The last known clash of each log that has not been copied since.
+pub fn clashes(record: &Migration) -> BTreeMap<String, String> {
+    let mut clashes: BTreeMap<String, String> = get(record, CLASHES).unwrap_or_default();
+    clashes.retain(|log, _| !has_copied(record, log));
+    clashes
+}
+
+pub fn set_clashes(clashes: BTreeMap<String, String>) -> NoteChange {
+    let clashes = BTreeMap::from_iter(clashes.into_iter().take(CLASHES_MAX));
+    if clashes.is_empty() { unset(CLASHES) } else { set(CLASHES, &clashes) }
 }
 
 pub fn stop(record: &Migration, log: &str) -> Option<Stop> {

@@ -1,18 +1,19 @@
 //! Finds out which logs can be copied, and creates the logs and partitions that one side lacks.
 //! Invariants: a log is identified by its id on both sides, and its deletion is never copied. A log outside the
-//! migration is changed only if it is empty and becomes a mirror.
+//! migration is changed only if it is empty, clashes in no other way, and becomes a mirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures::{StreamExt, stream};
 use model::controller::topology::LogKind;
 use model::mirror::MirrorRejection;
 use node_delivery::mirrors::MirrorStep;
-use node_services::migrations::{JoiningTopic, MigratedTopic, MigrationAction, PartitionStep};
+use node_services::migrations::{JoiningTopic, MigratedTopic, MigrationAction, NoteChange, PartitionStep};
 use node_tools::output;
 
 use crate::args::is_selected;
+use crate::clash::{Arrival, Clash, Clashes, Target};
 use crate::ledger::{Ledger, Stage, Topics};
 use crate::notes::{self, LogEntry, StopCause};
 use crate::source::{Bounds, Log, Partition, Selection, Side, Source};
@@ -58,6 +59,8 @@ pub struct Plan {
     pub behind: BTreeMap<String, Side>,
     /// The logs that should be in the migration and are not, with the side that has them.
     pub unjoined: BTreeMap<String, Side>,
+    /// The stopped logs that clash with what the cluster has, each with its reason.
+    pub clashes: BTreeMap<String, String>,
 }
 
 impl Plan {
@@ -68,7 +71,7 @@ impl Plan {
     /// Keeps only `logs`, and fails if one of them has stopped.
     pub fn narrowed(mut self, logs: &BTreeSet<String>) -> Result<Self> {
         if let Some((log, reason)) = self.stopped.iter().find(|(log, _)| logs.contains(*log)) {
-            anyhow::bail!("the copy of {log} has stopped: {reason}");
+            bail!("the copy of {log} has stopped: {reason}");
         }
         self.logs.retain(|log, _| logs.contains(log));
         Ok(Self { logs: self.logs, ..Self::default() })
@@ -87,6 +90,31 @@ pub async fn all_bounds(source: &impl Source, side: Side, partitions: &[Partitio
         found.remove(partition).with_context(unknown)?.with_context(unknown)
     });
     bounds.collect()
+}
+
+async fn is_unused(source: &impl Source, side: Side, log: &Log) -> Result<bool> {
+    let bounds = all_bounds(source, side, &Vec::from_iter(partitions(log))).await?;
+    Ok(bounds.iter().all(|bounds| bounds.end == 0))
+}
+
+/// Checks a log of the source that is not in the migration.
+async fn clash<S: Source>(source: &S, target: &Target, log: &Log) -> Result<Option<Clash>> {
+    let arrival = Arrival { protocol: S::PROTOCOL, vhost: source.vhost(), log, renames: source.renames() };
+    let occupant = target.occupant(arrival.vhost, arrival.renames.name_on(Side::Flotilla, &log.name));
+    let ours = Log { partitions: occupant.map_or(0, |it| it.partitions), ..log.clone() };
+    let has_records = async { anyhow::Ok(!is_unused(source, Side::Flotilla, &ours).await?) };
+    Box::pin(target.check(&arrival, has_records)).await
+}
+
+/// What `run` would find for these logs, which are not in the migration.
+pub async fn clashes(source: &impl Source, target: &Target, logs: &[Log]) -> Result<Clashes> {
+    let mut clashes = Clashes::new();
+    for log in logs {
+        if let Some(clash) = Box::pin(clash(source, target, log)).await? {
+            clashes.insert(log.name.clone(), clash);
+        }
+    }
+    Ok(clashes)
 }
 
 /// Why the copy of a log has ended for good, if Flotilla no longer has the topic that joined the migration.
@@ -135,8 +163,13 @@ impl<'a, S: Source> Survey<'a, S> {
         );
 
         let entries = notes::logs(&record);
-        let is_same_vhost = entries.iter().all(|(log, entry)| source.topic_name(log) == entry.topic);
-        ensure!(is_same_vhost, "the migration uses another virtual host: give each command the same --vhost");
+        if let Some((log, entry)) = entries.iter().find(|(log, entry)| source.topic_name(log) != entry.topic) {
+            bail!(
+                "the migration uses another virtual host or name for {log}, whose topic is {}: give each command the \
+                 same --vhost, or delete that mirror with `flotilla migrate abort --topic {log}`",
+                entry.topic
+            );
+        }
         // A log stays in the migration when a later `run` has other patterns.
         let mut only = record.source.only.clone();
         only.extend(entries.keys().filter(|log| !is_selected(&record.source.only, log)).cloned());
@@ -200,24 +233,51 @@ impl<'a, S: Source> Survey<'a, S> {
         let earlier: Option<BTreeSet<String>> = self.ledger.note(notes::EARLIER_LOGS);
         let has_way_back = self.ledger.record().topics.values().any(|it| it.side == Stage::Flotilla && it.copies_back);
         let is_new = |name: &&String| has_way_back && earlier.as_ref().is_some_and(|logs| !logs.contains(*name));
-        let ours = self.in_flotilla.keys().filter(is_new).map(|name| (name.clone(), Side::Flotilla));
+        let ours = self.in_flotilla.keys().filter(is_new).filter(|name| !self.is_foreign(name));
+        let ours = ours.map(|name| (name.clone(), Side::Flotilla));
         let logs = ours.chain(self.at_source.keys().map(|name| (name.clone(), Side::Source)));
         logs.filter(|(name, _)| !self.entries.contains_key(name)).collect()
+    }
+
+    /// Whether the log of this name in Flotilla belongs to another migration.
+    fn is_foreign(&self, name: &str) -> bool {
+        let topic = self.source.topic_name(name);
+        let id = self.topics.id(&topic);
+        self.ledger.others().iter().any(|other| other.topics.get(&topic).is_some_and(|it| Some(it.id) == id))
+    }
+
+    /// Counts the logs of other migrations as earlier logs, so that they are not created at this source after their
+    /// migration has ended.
+    pub fn note_foreign_logs(&self) -> Option<NoteChange> {
+        let mut earlier: BTreeSet<String> = self.ledger.note(notes::EARLIER_LOGS)?;
+        let count = earlier.len();
+        earlier.extend(self.in_flotilla.keys().filter(|name| self.is_foreign(name)).cloned());
+        (earlier.len() > count).then(|| notes::set(notes::EARLIER_LOGS, &earlier))
     }
 
     /// Creates what is missing of the logs that `keep` accepts, and returns the plan after that.
     pub async fn reconcile(mut self, keep: impl Fn(&str) -> bool) -> Result<Plan> {
         let mut failures = BTreeMap::new();
+        let mut clashes = BTreeMap::new();
         for _ in 0..RECONCILE_STEPS_MAX {
             let names = self.unjoined().into_keys().chain(self.entries.keys().cloned());
             let names: Vec<String> = names.filter(|name| keep(name) && !failures.contains_key(name)).collect();
-            let attempts = stream::iter(&names).map(|name| self.reconcile_log(name));
+            let mut target = Target::default();
+            if names.iter().any(|name| !self.entries.contains_key(name)) {
+                target = Box::pin(Target::read(self.ledger.nodes(), S::PROTOCOL, &self.ledger.others())).await?;
+            }
+            let attempts = stream::iter(&names).map(|name| self.reconcile_log(name, &target));
             let outcomes: Vec<_> = attempts.buffered(CONCURRENT_DEFINITIONS).collect().await;
             if outcomes.iter().all(|outcome| matches!(outcome, Ok(false))) {
                 break;
             }
-            let errors = names.into_iter().zip(outcomes).filter_map(|(name, outcome)| Some((name, outcome.err()?)));
-            failures.extend(errors.map(|(name, error)| (name, format!("{error:#}"))));
+            for (name, outcome) in names.into_iter().zip(outcomes) {
+                let Err(error) = outcome else { continue };
+                if error.is::<Clash>() {
+                    clashes.insert(name.clone(), error.to_string());
+                }
+                failures.insert(name, format!("{error:#}"));
+            }
             self = Self::take(self.source, self.ledger).await?;
         }
 
@@ -225,11 +285,12 @@ impl<'a, S: Source> Survey<'a, S> {
         plan.logs.retain(|name, _| !failures.contains_key(name));
         plan.pending.retain(|name| !failures.contains_key(name));
         plan.stopped.extend(failures);
+        plan.clashes = clashes;
         Ok(plan)
     }
 
     /// Returns whether anything has changed.
-    async fn reconcile_log(&self, name: &str) -> Result<bool> {
+    async fn reconcile_log(&self, name: &str, target: &Target) -> Result<bool> {
         let Self { source, ledger, .. } = *self;
         let original = self.at_source.get(name);
         let ours = self.in_flotilla.get(name);
@@ -237,7 +298,8 @@ impl<'a, S: Source> Survey<'a, S> {
         let Some(entry) = self.entries.get(name) else {
             ensure!(!is_offline, OFFLINE);
             match (original, ours) {
-                (Some(log), ours) => self.add_mirror(log, ours).await?,
+                (Some(log), ours) => Box::pin(self.add_mirror(log, ours, target)).await?,
+                (None, Some(ours)) if self.may_become_foreign(ours).await? => return Ok(false),
                 (None, Some(ours)) => self.add(ours, Stage::Flotilla).await?,
                 (None, None) => return Ok(false),
             }
@@ -255,7 +317,8 @@ impl<'a, S: Source> Survey<'a, S> {
                     // Release 0.4.0 began the copy back before it recorded the identity.
                     let has_copies = partitions(log).any(|it| record.note(&notes::checkpoint_key(&it)).is_some());
                     ensure!(
-                        log.partitions <= ours.partitions && (has_copies || self.is_unused(Side::Source, log).await?),
+                        log.partitions <= ours.partitions
+                            && (has_copies || is_unused(source, Side::Source, log).await?),
                         "a client has created it on both sides: delete one, or run `cutover --no-rollback` for it"
                     );
                 } else if !source.is_same_log(name).await? {
@@ -278,12 +341,14 @@ impl<'a, S: Source> Survey<'a, S> {
     }
 
     /// `existing` is a log that a client has created in Flotilla before the migration did.
-    async fn add_mirror(&self, log: &Log, existing: Option<&Log>) -> Result<()> {
+    async fn add_mirror(&self, log: &Log, existing: Option<&Log>, target: &Target) -> Result<()> {
         let Self { source, ledger, .. } = *self;
+        if let Some(clash) = Box::pin(clash(source, target, log)).await? {
+            return Err(clash.into());
+        }
         if let Some(ours) = existing {
-            ensure!(self.is_unused(Side::Flotilla, ours).await?, MirrorRejection::Used);
-            let problem = different_partitions(log, ours);
-            ensure!(ours.partitions <= log.partitions, "{problem}: delete it in Flotilla, and `run` creates it again");
+            // `target` can come from a node that has yet to learn of the log.
+            ensure!(is_unused(source, Side::Flotilla, ours).await?, MirrorRejection::Used);
             source.configure(ledger, Side::Flotilla, log).await?;
             if ours.partitions < log.partitions {
                 source.grow(ledger, Side::Flotilla, log).await?;
@@ -294,9 +359,10 @@ impl<'a, S: Source> Survey<'a, S> {
         self.add(log, Stage::Source).await
     }
 
-    async fn is_unused(&self, side: Side, log: &Log) -> Result<bool> {
-        let bounds = all_bounds(self.source, side, &Vec::from_iter(partitions(log))).await?;
-        Ok(bounds.iter().all(|bounds| bounds.end == 0))
+    /// Another migration of this protocol may have just created an empty log, and be about to make it a mirror.
+    async fn may_become_foreign(&self, ours: &Log) -> Result<bool> {
+        let has_rival = self.ledger.others().iter().any(|other| other.source.url.starts_with(S::PROTOCOL.scheme()));
+        Ok(has_rival && is_unused(self.source, Side::Flotilla, ours).await?)
     }
 
     async fn add(&self, log: &Log, side: Stage) -> Result<()> {

@@ -6,6 +6,7 @@
 //! added to the other side. Neither side is made read-only, so `verify` and every later move look for such entries.
 
 mod assess;
+mod clashes;
 mod client;
 mod identify;
 mod late;
@@ -26,7 +27,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use model::controller::topology::DEFAULT_VHOST;
 use node_services::migrations::{Migration, RunReport};
 use node_tools::{credentials, output};
 
@@ -37,8 +37,10 @@ use self::streams::StreamCopy;
 use self::switch::Switch;
 use crate::args::{Move, Run, Verb, is_selected};
 use crate::assess::Report;
+use crate::clash::{Clashes, Target};
 use crate::ledger::{self, Ledger, Topics};
-use crate::source::Side;
+use crate::rename::Renames;
+use crate::source::{Log, Side};
 use crate::{Context, notes, unknown_source, way_back};
 
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,7 +51,6 @@ const LEFT_BEHIND: &str = "it has not moved";
 type Results = BTreeMap<String, String>;
 
 pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
-    ensure!(context.vhost == DEFAULT_VHOST, "Redis clients use only the virtual host '/': omit --vhost");
     match verb {
         Verb::Run(run) => Box::pin(register(context, run)).await,
         Verb::Verify(logs) => Box::pin(verify(context, &logs.topics)).await,
@@ -61,6 +62,19 @@ pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
 
 pub async fn assess(context: &Context, run: &Run) -> Result<Report> {
     assess::assess(&mut source(context), &context.source.url, &run.only).await
+}
+
+/// The migration that has the data of this Redis.
+pub async fn stored_migration(context: &Context) -> Result<Option<Migration>> {
+    Ok(Box::pin(Sides::connect(context, Duration::ZERO)).await?.known)
+}
+
+/// For the dry run.
+pub async fn find_clashes(context: &Context, cluster: &Target, renames: &Renames, logs: &[Log]) -> Result<Clashes> {
+    let mut flotilla = target(context).await?;
+    flotilla.renames = renames.clone();
+    let keys = Vec::from_iter(logs.iter().map(|log| log.name.as_str()));
+    Box::pin(clashes::check(&mut flotilla, cluster, &keys, |_| false)).await
 }
 
 /// The active side of each stream and pattern that has ever moved. Empty for another kind of source.
@@ -78,7 +92,7 @@ pub fn partial_copies(migration: &Migration) -> impl Iterator<Item = &str> {
 
 /// Why Flotilla no longer has a stream that has moved there.
 pub fn loss(migration: &Migration, topics: &Topics, key: &str) -> Option<&'static str> {
-    notes::get::<StreamNote>(migration, &format!("{STREAM}{key}"))?.loss(topics, key)
+    notes::get::<StreamNote>(migration, &format!("{STREAM}{key}"))?.loss(migration, topics, key)
 }
 
 fn source(context: &Context) -> Client {
@@ -111,6 +125,7 @@ impl Sides {
         let evidence = async |record: &Migration| {
             let ledger = Ledger::new(&context.admin, &record.name).await?;
             let (mut redis, mut flotilla) = (source(context), target(context).await?);
+            flotilla.renames = Renames::stored(record);
             retry(timeout, async || identify::gather(&mut redis, &mut flotilla, &ledger, record).await).await
         };
         let known = super::find(context, async |record| Ok(Box::pin(evidence(record)).await?.has_same_stream)).await?;
@@ -126,13 +141,22 @@ impl Sides {
             }
         }
         if let Some(record) = &known {
+            flotilla.renames = Renames::stored(record);
             retry(timeout, async || identify::warn_of_missing(&mut redis, record).await).await?;
         }
         Ok(Self { redis, flotilla, known, omitted })
     }
 
-    async fn start(&self, context: &Context, run: Option<&Run>) -> Result<Ledger> {
-        let ledger = super::start(context, self.known.clone(), String::new(), run).await?;
+    /// The names of all streams in Redis.
+    async fn streams(&mut self, timeout: Duration) -> Result<BTreeSet<String>> {
+        let keys = retry(timeout, async || self.redis.keys("*", "stream").await).await?;
+        Ok(keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect())
+    }
+
+    /// `streams` are needed only to check `--rename`.
+    async fn start(&mut self, context: &Context, run: Option<&Run>, streams: BTreeSet<String>) -> Result<Ledger> {
+        let ledger = Box::pin(super::start(context, self.known.clone(), String::new(), run, streams)).await?;
+        self.flotilla.renames = Renames::stored(&ledger.record());
         ledger.save_changed(vec![notes::omitted(self.omitted.as_deref())]).await?;
         Ok(ledger)
     }
@@ -142,7 +166,19 @@ impl Sides {
         let name = &self.known.as_ref().with_context(|| unknown_source(context))?.name;
         let ledger = Ledger::new(&context.admin, name).await?;
         ledger.refresh().await?;
+        context.renames.check_stored(&ledger.record())?;
         Ok(ledger)
+    }
+
+    /// Finds and records the clashes of the streams that match `patterns` and `--only`.
+    async fn record_clashes(&mut self, ledger: &Ledger, patterns: &[String]) -> Result<Clashes> {
+        let migration = ledger.record();
+        let mut keys = self.streams(VERIFY_TIMEOUT).await?;
+        keys.retain(|key| is_selected(patterns, key) && is_selected(&migration.source.only, key));
+        let found =
+            retry(VERIFY_TIMEOUT, async || clashes::find(&mut self.flotilla, ledger, &keys, false).await).await?;
+        ledger.save_changed(vec![clashes::to_note(&migration, patterns, &found)]).await?;
+        Ok(found)
     }
 }
 
@@ -155,25 +191,32 @@ async fn others(context: &Context, known: Option<&Migration>) -> Result<Vec<Migr
 
 async fn register(context: &Context, run: &Run) -> Result<ExitCode> {
     let mut sides = Sides::connect(context, Duration::ZERO).await?;
-    let keys = sides.redis.keys("*", "stream").await?;
+    let keys = sides.streams(Duration::ZERO).await?;
     if sides.known.is_none() {
         for other in others(context, None).await? {
             output::note(format!("This migration is separate from the one from {}.", other.source.url));
         }
     }
-    let migration = sides.start(context, Some(run)).await?.record();
-    let count = keys.iter().filter(|key| is_selected(&migration.source.only, &String::from_utf8_lossy(key))).count();
+    let ledger = sides.start(context, Some(run), keys.clone()).await?;
+    let migration = ledger.record();
+    let count = keys.iter().filter(|key| is_selected(&migration.source.only, key)).count();
     output::note(format!(
         "Found {}. Redis is copied at the cutover: stop an application, then run `flotilla migrate cutover`.",
         output::counted(count as u64, "stream")
     ));
+
+    let found = Box::pin(sides.record_clashes(&ledger, &[])).await?;
+    for (key, clash) in &found {
+        output::warn(format!("stream {key}: {clash}"));
+    }
+    ensure!(found.is_empty(), "{} cannot move, but any others can", output::counted(found.len() as u64, "stream"));
     Ok(ExitCode::SUCCESS)
 }
 
 async fn switch(context: &Context, set: &Move, to: Side, checks_way_back: bool) -> Result<ExitCode> {
     ensure!(set.groups.is_empty(), "a Redis stream moves with all its groups: omit --group");
     ensure!(!set.topics.is_empty() || !set.strings.is_empty(), "name what moves with --stream or --strings");
-    let sides = Sides::connect(context, set.timeout).await?;
+    let mut sides = Sides::connect(context, set.timeout).await?;
     let others = others(context, sides.known.as_ref()).await?;
     // A first cutover can register its source, unless that may be another source at a new address.
     let has_same_database =
@@ -181,17 +224,34 @@ async fn switch(context: &Context, set: &Move, to: Side, checks_way_back: bool) 
     let may_register = to == Side::Flotilla && !others.iter().any(has_same_database);
     ensure!(sides.known.is_some() || may_register, unknown_source(context));
 
-    let ledger = &if set.dry_run { sides.observe(context).await? } else { sides.start(context, None).await? };
+    let mut streams = BTreeSet::new();
+    if let Some(known) = sides.known.as_ref().filter(|_| to == Side::Source) {
+        context.renames.check_stored(known)?;
+    } else if !context.renames.is_empty() {
+        streams = Box::pin(sides.streams(set.timeout)).await?;
+    }
+    let ledger = &if set.dry_run { sides.observe(context).await? } else { sides.start(context, None, streams).await? };
     let (origin, destination) = match to {
         Side::Flotilla => (sides.redis, sides.flotilla),
         Side::Source => (sides.flotilla, sides.redis),
     };
     let active = destination.name;
-    let switch = Switch { origin, destination, set, ledger, others, foreign: BTreeSet::new() };
+    let mut switch =
+        Switch { origin, destination, set, ledger, others, foreign: BTreeSet::new(), clashes: Clashes::new() };
     if set.dry_run {
         return super::late::print(&Box::pin(switch.find_late()).await?, to, context.format);
     }
-    print(context, &Box::pin(switch.run(checks_way_back)).await?)?;
+
+    let mut results = Box::pin(switch.run(checks_way_back)).await?;
+    for (old, new) in &Renames::stored(&ledger.record()).0 {
+        if let Some(result) = results.get_mut(&format!("stream {old}")) {
+            *result += &format!("; its name in Flotilla is {new}");
+        }
+    }
+    results.extend(switch.clashes.iter().map(|(key, clash)| (format!("stream {key}"), format!("not moved: {clash}"))));
+    print(context, &results)?;
+    let clashing = output::counted(switch.clashes.len() as u64, "stream");
+    ensure!(switch.clashes.is_empty(), "the cutover is incomplete: it has left {clashing} in Redis");
     if to == Side::Source {
         way_back::left_out(&ledger.record()).into_iter().for_each(output::warn);
     }
@@ -240,16 +300,21 @@ impl Verdict {
 }
 
 /// Checks the streams that match `patterns`, and replaces their problems in the migration's report.
-async fn inspect(context: &Context, sides: Sides, patterns: &[String]) -> Result<Verdict> {
+async fn inspect(context: &Context, mut sides: Sides, patterns: &[String]) -> Result<Verdict> {
     let ledger = &sides.observe(context).await?;
     let migration = ledger.record();
     let others = others(context, sides.known.as_ref()).await?;
     let mut streams = record::notes::<StreamNote>(&migration, STREAM)?;
     streams.retain(|key, _| is_selected(patterns, key));
 
+    let clashing = Box::pin(sides.record_clashes(ledger, patterns)).await?;
+    let renames = Renames::stored(&migration);
     let Sides { mut redis, mut flotilla, .. } = sides;
     let topics = ledger.topics().await?;
     let mut verdict = Verdict::default();
+    for (key, clash) in &clashing {
+        verdict.add(key, Err(anyhow!("{LEFT_BEHIND}: {clash}")));
+    }
     for (side, verb) in [(Side::Flotilla, "cutover"), (Side::Source, "rollback")] {
         let (active, passive) = match side {
             Side::Source => (&mut redis, &mut flotilla),
@@ -257,7 +322,8 @@ async fn inspect(context: &Context, sides: Sides, patterns: &[String]) -> Result
         };
         let scan = async || selection::left_behind(passive, active, &migration, patterns).await;
         let mut unmoved = retry(VERIFY_TIMEOUT, scan).await?;
-        unmoved.retain(|key, _| side == Side::Flotilla || selection::owner(&others, key).is_none());
+        let is_foreign = |key: &str| selection::owner(&others, renames.name_on(Side::Flotilla, key)).is_some();
+        unmoved.retain(|key, _| !clashing.contains_key(key) && (side == Side::Flotilla || !is_foreign(key)));
         for (key, pattern) in &unmoved {
             let problem = anyhow!(
                 "{LEFT_BEHIND} to {}, although it matches {pattern}. Stop its clients in {}, and repeat the {verb}",

@@ -2,19 +2,22 @@
 //!
 //! The loop calls the methods concurrently from one task, may drop a call at any point, and retries what fails. So a
 //! method should fail quickly, and reconnect on its next call. All offsets are Flotilla's: a NATS sequence less one.
+//! A log has its name at the source on both sides, so the methods apply `--rename` to their requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use model::controller::topology::LogKind;
+use model::controller::topology::{DEFAULT_VHOST, LogKind, topic_name};
 use node_client::UNPACKED_BYTES_MAX;
 use node_delivery::mirrors::PlacedBatch;
 use wire::kafka::batch::{Batch, Record};
 
 pub use super::notes::{Partition, Side};
+use crate::endpoint::Protocol;
 use crate::ledger::Ledger;
+use crate::rename::Renames;
 pub use node_client::Bounds;
 
 /// A topic or a stream.
@@ -30,6 +33,8 @@ pub struct Log {
     pub is_sparse: bool,
     /// `delete.retention.ms` of a compacted topic.
     pub tombstone_retention: Option<Duration>,
+    /// The subjects of a NATS stream.
+    pub subjects: Vec<String>,
 }
 
 /// The logs of one side that `--only` selects.
@@ -96,6 +101,17 @@ pub trait Source {
     /// Whether groups move apart from their logs, and records can be copied back. Otherwise the methods from
     /// [`Self::prepare_way_back`] on keep their defaults, and a group moves with the log that it reads.
     const HAS_WAY_BACK: bool;
+    const PROTOCOL: Protocol;
+
+    /// The virtual host of the logs in Flotilla.
+    fn vhost(&self) -> &str {
+        DEFAULT_VHOST
+    }
+
+    fn renames(&self) -> &Renames;
+
+    /// Called before the first request for a log in Flotilla.
+    fn set_renames(&mut self, renames: Renames);
 
     /// Identifies the source cluster. Empty if the protocol has no such id.
     async fn identity(&self) -> Result<String>;
@@ -112,7 +128,9 @@ pub trait Source {
     }
 
     /// The name of the topic that stores the log in Flotilla.
-    fn topic_name(&self, log: &str) -> String;
+    fn topic_name(&self, log: &str) -> String {
+        topic_name(self.vhost(), self.renames().name_on(Side::Flotilla, log))
+    }
 
     /// Creates the log on side `to`, with the settings of the other side.
     async fn create(&self, ledger: &Ledger, to: Side, log: &Log) -> Result<()>;

@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::claim::is_running;
 use crate::ledger::{Stage, Topics};
 use crate::notes::{self, Gap, GroupLags, Side};
+use crate::rename::Renames;
 use crate::report::{lag_in_words, total_lag};
 use crate::{plan, way_back};
 
@@ -28,6 +29,8 @@ struct MigrationStatus {
     append_only: bool,
     /// The deletions and shorter limits that were not copied to the source.
     left_out: Vec<String>,
+    /// The names in Flotilla, by the names at the source.
+    renames: Renames,
     /// The slots of a Redis Cluster, or the selected logs, that the migration does not cover.
     omitted: Option<String>,
     logs: Vec<LogStatus>,
@@ -95,6 +98,11 @@ fn describe(record: &Migration, topics: &Topics, now_ms: i64) -> anyhow::Result<
         let stopped = super::redis::loss(record, topics, &name).map(str::to_owned);
         logs.push(LogStatus { name, side, state, copies_back: false, lag: None, stopped, gaps: Vec::new() });
     }
+    for (name, clash) in notes::clashes(record) {
+        let side = Side::Source;
+        let stopped = Some(clash);
+        logs.push(LogStatus { name, side, state: "clash", copies_back: false, lag: None, stopped, gaps: Vec::new() });
+    }
 
     // Without `run`, the report lacks the logs that have stopped since.
     let mut problems = record.report.problems.clone();
@@ -110,6 +118,7 @@ fn describe(record: &Migration, topics: &Topics, now_ms: i64) -> anyhow::Result<
         problems,
         append_only: way_back::is_append_only(record),
         left_out: way_back::left_out(record),
+        renames: Renames::stored(record),
         omitted: notes::get(record, notes::OMITTED),
         logs,
         groups: describe_groups(record, running),
@@ -140,7 +149,7 @@ fn text(status: &MigrationStatus) -> String {
     let logs = status.logs.iter().map(|log| {
         let state = if log.stopped.is_some() { format!("{}, stopped", log.state) } else { log.state.to_owned() };
         let lag = if log.state == "mirror" || log.copies_back { output::known(log.lag) } else { "-".to_owned() };
-        ["log".to_owned(), log.name.clone(), log.side.to_string(), state, lag]
+        ["log".to_owned(), status.renames.label(&log.name), log.side.to_string(), state, lag]
     });
     let groups = status.groups.iter().map(|group| {
         let state = if group.conflict.is_some() { "conflict" } else { "-" };

@@ -75,7 +75,8 @@ pub async fn run<S: Source>(source: &S, ledger: &Ledger, context: &Context, requ
 
     let moved = json!({"side": to, "logs": Vec::from_iter(switch.logs.keys()), "groups": set.groups});
     output::print(context.format, &moved, |_| {
-        let names = switch.logs.keys().cloned().chain(set.groups.iter().map(|group| format!("group {group}")));
+        let logs = switch.logs.keys().map(|log| source.renames().label(log));
+        let names = logs.chain(set.groups.iter().map(|group| format!("group {group}")));
         format!("moved to {}: {}\nStart the application there.\n", to.in_words(), Vec::from_iter(names).join(", "))
     })?;
     let record = ledger.record();
@@ -185,9 +186,10 @@ impl<S: Source> Switch<'_, S> {
         }
 
         // A member need not have committed yet.
+        let topics = BTreeSet::from_iter(returning.iter().map(|log| self.source.topic_name(log)));
         for ConsumerGroup { group, partitions, .. } in self.ledger.groups().await?.iter().filter(|it| stays(&it.group))
         {
-            if let Some(row) = partitions.iter().find(|row| row.owner.is_some() && returning.contains(&row.topic)) {
+            if let Some(row) = partitions.iter().find(|row| row.owner.is_some() && topics.contains(&row.topic)) {
                 bail!("group {group} has members that read {} in Flotilla: stop them", row.topic);
             }
         }
@@ -287,7 +289,9 @@ impl<S: Source> Switch<'_, S> {
         }
         let mut unjoined = plan.unjoined.iter().filter(|(log, _)| is_selected(patterns, log));
         if let Some((log, _)) = unjoined.find(|(_, side)| **side == self.origin()) {
-            bail!("{log} matches, but is not in the migration: start `flotilla migrate run`, and check `status`");
+            let clash = notes::clashes(&self.ledger.record()).remove(log);
+            let remedy = clash.as_deref().unwrap_or("start `flotilla migrate run`, and check `status`");
+            bail!("{log} matches, but is not in the migration: {remedy}");
         }
         // `run` can add a log until it has seen this command's claim.
         let is_new = |log: &String| is_selected(patterns, log) && !self.logs.contains_key(log);

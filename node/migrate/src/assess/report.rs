@@ -13,6 +13,8 @@ use serde_json::json;
 
 use super::sets::MovingSets;
 use super::sizing::{Estimate, Usage};
+use crate::clash::Clash;
+use crate::source::Log;
 
 /// The text shortens longer lists of objects that fit. The JSON is complete.
 const FITTING_NAMES_SHOWN: usize = 20;
@@ -35,6 +37,17 @@ struct Item {
     name: String,
 }
 
+/// What the source has, as far as it can clash with the cluster.
+#[derive(Debug, Default)]
+pub struct Found {
+    /// Empty if the protocol has no id for the source cluster.
+    pub identity: String,
+    /// The selected logs.
+    pub logs: Vec<Log>,
+    /// Kafka's groups that read those logs.
+    pub groups: BTreeSet<String>,
+}
+
 /// An item names its object by a kind, such as `topic`, and a name. Its reason and its remedy are full sentences. The
 /// text lists objects of the same kind, reason and remedy together, so those should not repeat the name.
 #[derive(Debug, Default)]
@@ -45,6 +58,10 @@ pub struct Report {
     /// Why the members of the sets move together.
     set_reasons: BTreeSet<&'static str>,
     pub usage: Usage,
+    pub found: Found,
+    clashes_checked: bool,
+    /// A line that says in which cluster the clashes were checked, or why they were not.
+    clash_check: String,
 }
 
 impl Report {
@@ -74,6 +91,26 @@ impl Report {
         self.add(Verdict::Unknown, kind, &name, &reason, &remedy);
     }
 
+    pub fn clashes(&mut self, kind: &str, name: &str, clash: &Clash) {
+        self.blocks(kind, name, format!("Name clash: {}", clash.reason), clash.remedy);
+    }
+
+    pub fn renames(&mut self, kind: &str, name: &str, new: &str) {
+        self.changes(kind, name, format!("It gets the name {new} in Flotilla."), "Give its clients the new name.");
+    }
+
+    /// Records whether the names were compared with those of the cluster at `admin`.
+    pub fn end_clash_check(&mut self, admin: &str, outcome: anyhow::Result<()>) {
+        self.clashes_checked = outcome.is_ok();
+        self.clash_check = match outcome {
+            Ok(()) => format!("The names were compared with those of the cluster at {admin}."),
+            Err(error) => format!(
+                "No clashes were checked, because no cluster could be read: {} To check them, use --admin and a login.",
+                sentence(&error)
+            ),
+        };
+    }
+
     /// The members, such as `stream orders`, must move in one cutover. Sets with a common member are merged.
     pub fn together(&mut self, members: impl IntoIterator<Item = String>, reason: &'static str) {
         self.sets.join(&Vec::from_iter(members));
@@ -87,6 +124,8 @@ impl Report {
         let json = json!({
             "source": self.source,
             "items": self.listed(),
+            "clashes_checked": self.clashes_checked,
+            "clash_check": self.clash_check,
             "move_together": self.sets.list(),
             "usage": self.usage,
             "estimate": estimate,
@@ -123,7 +162,7 @@ impl Report {
 
     fn text(&self, estimate: &Estimate) -> String {
         let items = self.listed();
-        let mut text = format!("Dry run of {}\n", escape::line(&self.source));
+        let mut text = format!("Dry run of {}\n{}\n", escape::line(&self.source), escape::line(&self.clash_check));
         for section in items.chunk_by(|one, next| one.verdict == next.verdict) {
             text += &format!("\n{:?}\n", section[0].verdict);
             let are_alike = |a: &&Item, b: &&Item| a.kind == b.kind && a.reason == b.reason && a.remedy == b.remedy;

@@ -47,7 +47,7 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
     }
     let metadata = source.metadata(None, false).await?;
     let brokers = metadata.brokers.iter().map(|broker| broker.node_id).collect();
-    let Selection { logs, omitted } = Box::pin(select(&source, &run.only)).await?;
+    let Selection { logs, omitted } = Box::pin(select(&source, |topic| is_selected(&run.only, topic))).await?;
     for (name, kind) in omitted {
         let reason = "It is not a topic, so a migration through Kafka's protocol does not copy it.";
         report.blocks(&kind.to_string(), name, reason, "Leave it out with --only, or move it with a backup.");
@@ -57,6 +57,8 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
     for log in &logs {
         skipped.remove(&log.name);
     }
+    report.found.identity = metadata.cluster_id.as_ref().map(|id| id.to_string()).unwrap_or_default();
+    report.found.logs.clone_from(&logs);
     let mut survey = Survey { source, brokers, only: &run.only, skipped, report, may_be_tiered: false };
 
     let node = Box::pin(TemporaryNode::start()).await?;
@@ -164,6 +166,7 @@ impl Survey<'_> {
                         || (positions.is_empty() && self.only.is_empty()) =>
                 {
                     judge_group(&mut self.report, &name, &kind);
+                    self.report.found.groups.insert(name.clone());
                     self.group_configs(trial, &name).await;
                 }
                 Ok(_) => {}

@@ -17,7 +17,7 @@ use wire::kafka::messages::metadata::MetadataRequestTopic;
 
 use super::pairs::{self, Pair, Translation};
 use super::reader::{Backlog, BatchReader};
-use super::sides::{Sides, key};
+use super::sides::Sides;
 use super::transfer::{Checkpoint, Transfer};
 use super::writer::Writer;
 use crate::ledger::Ledger;
@@ -51,14 +51,15 @@ pub async fn check_may_write(source: &Client, topics: &BTreeSet<String>) -> Resu
 pub async fn copy(sides: &Sides, ledger: &Ledger, moved: &[Moved]) -> Result<Outcomes<i64>> {
     // A checkpoint that is newer than the bounds would look like a truncated log.
     let stored: Vec<_> = moved.iter().map(|moved| Checkpoint::load(ledger, moved)).collect::<Result<_>>()?;
-    let keys = Vec::from_iter(moved.iter().map(|moved| key(&moved.partition)));
-    let at_source = &sides.source.extents(&keys).await?;
-    let in_flotilla = &sides.flotilla.extents(&keys).await?;
+    let keys = |side| Vec::from_iter(moved.iter().map(|moved| sides.key(side, &moved.partition)));
+    let at_source = &sides.source.extents(&keys(Side::Source)).await?;
+    let in_flotilla = &sides.flotilla.extents(&keys(Side::Flotilla)).await?;
 
     let turns = moved.iter().zip(stored).map(|(Moved { partition, .. }, stored)| async move {
         let writer = Writer { sides, ledger, to: Side::Source };
         let mut transfer = Transfer { writer, partition, checkpoint: stored.clone(), records: 0 };
-        let outcome = match in_flotilla.get(&key(partition)).zip(at_source.get(&key(partition))) {
+        let origin = in_flotilla.get(&sides.key(Side::Flotilla, partition));
+        let outcome = match origin.zip(at_source.get(&sides.key(Side::Source, partition))) {
             Some((origin, destination)) => Box::pin(copy_partition(&mut transfer, *origin, *destination)).await,
             None => Err(Error::NoLeader.into()),
         };
@@ -99,23 +100,19 @@ async fn copy_partition(transfer: &mut Transfer<'_>, origin: Bounds, destination
 }
 
 /// The batches of the migration's own producers are not late, although they may not be verified yet.
-pub async fn first_late_offset(
-    source: &Client,
-    ledger: &Ledger,
-    moved: &Moved,
-    end: i64,
-) -> Result<Option<i64>, Fault> {
+pub async fn first_late_offset(sides: &Sides, ledger: &Ledger, moved: &Moved, end: i64) -> Result<Option<i64>, Fault> {
     let checkpoint = Checkpoint::load(ledger, moved)?;
     let from = checkpoint.late_start();
     if end <= from {
         return Ok(None);
     }
-    let Bounds { start, stable_end, .. } = source.extent(&key(&moved.partition)).await?;
+    let Bounds { start, stable_end, .. } = sides.extent(Side::Source, &moved.partition).await?;
     let own = checkpoint.back.producer_ids();
     if start > from && own.is_empty() {
         return Ok(Some(from));
     }
-    let mut late = Backlog::new(BatchReader::new(source, &moved.partition, from.max(start)..stable_end), own);
+    let batches = BatchReader::new(sides, Side::Source, &moved.partition, from.max(start)..stable_end);
+    let mut late = Backlog::new(batches, own);
     let first = late.get(0).await?.map(|(record, _)| record.offset);
     // The migration opens no transaction.
     Ok(first.or((stable_end < end).then_some(stable_end)))
@@ -171,8 +168,8 @@ fn late_transfer<'a>(writer: Writer<'a>, moved: &'a Moved) -> Result<Transfer<'a
 /// Returns the bounds of the side that has the late records, and those of the chosen side.
 async fn begin_late_turn(transfer: &mut Transfer<'_>) -> Result<(Bounds, Bounds), Fault> {
     let Transfer { writer: Writer { sides, to, .. }, partition, .. } = *transfer;
-    let destination = sides.client(to).extent(&key(partition)).await?;
-    let origin = sides.client(to.other()).extent(&key(partition)).await?;
+    let destination = sides.extent(to, partition).await?;
+    let origin = sides.extent(to.other(), partition).await?;
     if origin.stable_end < origin.end {
         return Err(
             anyhow!("a producer is still writing, or has a transaction open, at offset {}", origin.stable_end).into()
@@ -218,7 +215,7 @@ impl Translator {
                 let cached = self.0.lock().remove(&range);
                 let runs = match cached {
                     Some(runs) => runs,
-                    None => read_runs(&sides.flotilla, partition, &between).await?,
+                    None => read_runs(sides, partition, &between).await?,
                 };
                 let counted = pairs::count(&between, &runs, to, offset);
 
@@ -231,14 +228,14 @@ impl Translator {
             }
         };
         // A client with a position below the log start resets, by default to the end.
-        Ok(at_least.max(sides.client(to).extent(&key(partition)).await?.start))
+        Ok(at_least.max(sides.extent(to, partition).await?.start))
     }
 }
 
 /// Leaves out removed records. In a topic that began in Flotilla, the source may never have got them.
-async fn read_runs(flotilla: &Client, partition: &Partition, between: &Range<Pair>) -> Result<Runs> {
-    let from = between.start.flotilla.max(flotilla.extent(&key(partition)).await?.start);
-    let mut batches = BatchReader::new(flotilla, partition, from..between.end.flotilla);
+async fn read_runs(sides: &Sides, partition: &Partition, between: &Range<Pair>) -> Result<Runs> {
+    let from = between.start.flotilla.max(sides.extent(Side::Flotilla, partition).await?.start);
+    let mut batches = BatchReader::new(sides, Side::Flotilla, partition, from..between.end.flotilla);
     let mut runs = Runs::new();
     let mut add = |first: i64, last: i64| push_range(&mut runs, first.max(from)..(last + 1).min(between.end.flotilla));
     while let Some(batch) = batches.next().await? {

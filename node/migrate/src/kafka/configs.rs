@@ -9,7 +9,6 @@ use model::controller::topology::LogKind;
 use node_client::{Client, ConfigEntry};
 
 use super::writer::{ConfigUpdate, Writer};
-use crate::args::is_selected;
 use crate::source::{Log, Selection, Side};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -59,14 +58,14 @@ pub fn is_internal(topic: &str) -> bool {
 }
 
 /// Decides which topics are copied, for the dry run and for the copy.
-pub async fn select(client: &Client, only: &[String]) -> Result<Selection> {
+pub async fn select(client: &Client, is_wanted: impl Fn(&str) -> bool) -> Result<Selection> {
     let mut logs = Vec::new();
     for topic in client.metadata(None, false).await?.topics {
         let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
-        if !topic.is_internal && !is_internal(&name) && is_selected(only, &name) {
+        if !topic.is_internal && !is_internal(&name) && is_wanted(&name) {
             let partitions = i32::try_from(topic.partitions.len())?;
             let identity = topic.topic_id.to_string();
-            logs.push(Log { name, identity, partitions, is_sparse: false, tombstone_retention: None });
+            logs.push(Log { name, identity, partitions, ..Log::default() });
         }
     }
 
@@ -89,18 +88,19 @@ pub async fn select(client: &Client, only: &[String]) -> Result<Selection> {
 }
 
 /// The configs of the other side that the topic should have on the writer's side.
-pub async fn wanted(writer: Writer<'_>, topic: &str) -> Result<Vec<(String, String)>> {
+pub async fn wanted(writer: Writer<'_>, log: &str) -> Result<Vec<(String, String)>> {
+    let topic = writer.sides.topic(writer.to.other(), log);
     let entries = writer.sides.client(writer.to.other()).topic_configs(topic).await;
     let mut configs = translate(&entries.with_context(|| format!("cannot read the configs of topic {topic}"))?).configs;
     configs.retain(|(key, _)| writer.to == Side::Flotilla || COPIED_BACK.contains(&key.as_str()));
     Ok(configs)
 }
 
-pub async fn copy(writer: Writer<'_>, topic: &str) -> Result<()> {
-    let current = writer.sides.client(writer.to).topic_configs(topic).await?;
+pub async fn copy(writer: Writer<'_>, log: &str) -> Result<()> {
+    let current = writer.sides.client(writer.to).topic_configs(writer.sides.topic(writer.to, log)).await?;
     let mut updates = Vec::new();
     let mut equal = Vec::new();
-    for (key, value) in wanted(writer, topic).await? {
+    for (key, value) in wanted(writer, log).await? {
         match current.iter().find(|entry| entry.name == key).and_then(|entry| entry.value.as_deref()) {
             Some(old) if old == value => equal.push(key),
             old => {
@@ -108,7 +108,7 @@ pub async fn copy(writer: Writer<'_>, topic: &str) -> Result<()> {
             }
         }
     }
-    writer.set_configs(topic, updates, &equal).await
+    writer.set_configs(log, updates, &equal).await
 }
 
 /// False only if the topic certainly keeps and accepts at least as much with the new value. The timestamp type is no

@@ -9,7 +9,7 @@ use node_tools::output::warn;
 use wire::kafka::messages::HeartbeatRequest;
 use wire::kafka::{ApiKey, ErrorCode};
 
-use super::sides::{Sides, key};
+use super::sides::Sides;
 use crate::source::{Partition, Position, Positions, Side};
 
 /// The detail of a share group's position.
@@ -36,7 +36,7 @@ pub async fn positions(sides: &Sides, side: Side, logs: &BTreeSet<String>) -> Re
         let consumers = groups.iter().filter(|(_, kind)| *kind != GroupType::Share).map(|(name, _)| name.as_str());
         for (group, commits) in admin.commits_at(broker.node_id, &Vec::from_iter(consumers)).await? {
             if !commits.as_ref().is_err_and(Error::is_retriable) {
-                all.insert(group.clone(), select(&group, commits, COMMIT, logs)?);
+                all.insert(group.clone(), select(sides, side, &group, commits, COMMIT, logs)?);
             }
         }
         others.extend(groups);
@@ -45,8 +45,8 @@ pub async fn positions(sides: &Sides, side: Side, logs: &BTreeSet<String>) -> Re
     others.retain(|group, _| !all.contains_key(group));
     let reads = stream::iter(others).map(|(group, kind)| async move {
         let positions = match kind {
-            GroupType::Share => select(&group, admin.all_share_starts(&group).await, SHARE, logs)?,
-            _ => select(&group, admin.commits(&group).await, COMMIT, logs)?,
+            GroupType::Share => select(sides, side, &group, admin.all_share_starts(&group).await, SHARE, logs)?,
+            _ => select(sides, side, &group, admin.commits(&group).await, COMMIT, logs)?,
         };
         anyhow::Ok((group, positions))
     });
@@ -56,7 +56,14 @@ pub async fn positions(sides: &Sides, side: Side, logs: &BTreeSet<String>) -> Re
 }
 
 /// The positions in `logs`. `prefix` starts their details.
-fn select(group: &str, commits: Result<Commits, Error>, prefix: &str, logs: &BTreeSet<String>) -> Result<Positions> {
+fn select(
+    sides: &Sides,
+    side: Side,
+    group: &str,
+    commits: Result<Commits, Error>,
+    prefix: &str,
+    logs: &BTreeSet<String>,
+) -> Result<Positions> {
     let commits = match commits {
         // A user who may describe the cluster also sees the names of groups that are not theirs to move.
         Err(Error::Code { code: ErrorCode::GroupAuthorizationFailed, .. }) => Commits::new(),
@@ -64,23 +71,25 @@ fn select(group: &str, commits: Result<Commits, Error>, prefix: &str, logs: &BTr
     };
 
     let mut positions = Positions::new();
-    for ((log, index), Commit { offset, metadata }) in commits {
-        if logs.contains(&log) {
-            positions.insert(Partition { log, index }, Position { offset, detail: format!("{prefix}{metadata}") });
+    for ((topic, index), Commit { offset, metadata }) in commits {
+        if let Some(log) = sides.renames.log_on(side, &topic).filter(|log| logs.contains(*log)) {
+            let partition = Partition { log: log.to_owned(), index };
+            positions.insert(partition, Position { offset, detail: format!("{prefix}{metadata}") });
         }
     }
     Ok(positions)
 }
 
 /// Divides positions into the commits of a consumer group, and the start offsets of a share group by topic.
-pub fn by_type(positions: &Positions) -> (Commits, BTreeMap<&str, Offsets>) {
+pub fn by_type<'a>(sides: &'a Sides, side: Side, positions: &'a Positions) -> (Commits, BTreeMap<&'a str, Offsets>) {
     let mut commits = Commits::new();
     let mut starts = BTreeMap::<&str, Offsets>::new();
     for (partition, position) in positions {
         if let Some(metadata) = position.detail.strip_prefix(COMMIT) {
-            commits.insert(key(partition), Commit { offset: position.offset, metadata: metadata.to_owned() });
+            let commit = Commit { offset: position.offset, metadata: metadata.to_owned() };
+            commits.insert(sides.key(side, partition), commit);
         } else {
-            starts.entry(&partition.log).or_default().insert(partition.index, position.offset);
+            starts.entry(sides.topic(side, &partition.log)).or_default().insert(partition.index, position.offset);
         }
     }
     (commits, starts)

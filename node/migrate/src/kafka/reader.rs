@@ -9,8 +9,8 @@ use node_client::{Client, Position};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, Record};
 
-use super::sides::{fault_at, position};
-use crate::source::{Fault, Partition, records_of};
+use super::sides::{Sides, fault_at};
+use crate::source::{Fault, Partition, Side, records_of};
 
 const FETCH_BYTES: i32 = 1 << 20;
 /// How long a reader waits for an open transaction inside its range.
@@ -24,8 +24,9 @@ pub struct BatchReader<'a> {
 }
 
 impl<'a> BatchReader<'a> {
-    pub fn new(client: &'a Client, partition: &Partition, range: Range<i64>) -> Self {
-        Self { client, position: position(partition, range.start), end: range.end, fetched: VecDeque::new() }
+    pub fn new(sides: &'a Sides, side: Side, partition: &Partition, range: Range<i64>) -> Self {
+        let position = sides.position(side, partition, range.start);
+        Self { client: sides.client(side), position, end: range.end, fetched: VecDeque::new() }
     }
 
     /// The next batch that has records and overlaps the range.

@@ -11,6 +11,7 @@ use node_client::{Client, Error, FetchLimits, Fetched, Position, TopicPartition}
 use wire::kafka::batch::{Batch, BatchHeader, Marker, NO_PRODUCER};
 use wire::kafka::{BatchError, ErrorCode};
 
+use crate::rename::Renames;
 use crate::source::{Bounds, Chunk, Fault, Outcomes, Partition, Side};
 
 /// A fetch of many partitions still has room for a batch of the usual maximum size in each.
@@ -21,11 +22,29 @@ const TRANSACTION_BYTES_MAX: i32 = 16 << 20;
 pub struct Sides {
     pub source: Client,
     pub flotilla: Client,
+    pub renames: Renames,
 }
 
 impl Sides {
     pub fn client(&self, side: Side) -> &Client {
         if side == Side::Source { &self.source } else { &self.flotilla }
+    }
+
+    /// The name of the log's topic on `side`.
+    pub fn topic<'a>(&'a self, side: Side, log: &'a str) -> &'a str {
+        self.renames.name_on(side, log)
+    }
+
+    pub fn key(&self, side: Side, partition: &Partition) -> TopicPartition {
+        (self.topic(side, &partition.log).to_owned(), partition.index)
+    }
+
+    pub fn position(&self, side: Side, partition: &Partition, offset: i64) -> Position {
+        Position { topic: self.topic(side, &partition.log).to_owned(), partition: partition.index, offset }
+    }
+
+    pub async fn extent(&self, side: Side, partition: &Partition) -> Result<Bounds, Error> {
+        self.client(side).extent(&self.key(side, partition)).await
     }
 }
 
@@ -51,16 +70,9 @@ pub fn fault_at(offset: i64, error: Error) -> Fault {
     }
 }
 
-pub fn key(partition: &Partition) -> TopicPartition {
-    (partition.log.clone(), partition.index)
-}
-
-pub fn position(partition: &Partition, offset: i64) -> Position {
-    Position { topic: partition.log.clone(), partition: partition.index, offset }
-}
-
-pub async fn bounds(client: &Client, partitions: &[Partition]) -> Outcomes<Bounds> {
-    let extents = client.extents(&Vec::from_iter(partitions.iter().map(key))).await;
+pub async fn bounds(sides: &Sides, side: Side, partitions: &[Partition]) -> Outcomes<Bounds> {
+    let key = |partition: &Partition| sides.key(side, partition);
+    let extents = sides.client(side).extents(&Vec::from_iter(partitions.iter().map(key))).await;
     let outcome = |partition: &Partition| match extents.as_ref().map(|extents| extents.get(&key(partition))) {
         Ok(Some(bounds)) => Ok(*bounds),
         Ok(None) => Err(Fault::Retry(anyhow!("no leader reports the offsets of {partition}"))),
@@ -75,8 +87,8 @@ pub async fn read(sides: &Sides, side: Side, ranges: &[(Partition, Range<i64>)],
     let mut outcomes = Outcomes::new();
     let mut by_leader = BTreeMap::<String, Vec<Position>>::new();
     for (partition, range) in ranges {
-        match client.leader_address(&partition.log, partition.index).await {
-            Ok(address) => by_leader.entry(address).or_default().push(position(partition, range.start)),
+        match client.leader_address(sides.topic(side, &partition.log), partition.index).await {
+            Ok(address) => by_leader.entry(address).or_default().push(sides.position(side, partition, range.start)),
             Err(error) => {
                 let is_cluster_away = !matches!(error, Error::NoLeader);
                 outcomes.insert(partition.clone(), Err(error.into()));
@@ -107,10 +119,11 @@ async fn read_from(
 
     let mut outcomes = Outcomes::new();
     for mut position in positions {
-        let partition = Partition { log: position.topic.clone(), index: position.partition };
+        let log = sides.renames.log_on(side, &position.topic).unwrap_or_default().to_owned();
+        let partition = Partition { log, index: position.partition };
         let outcome = match &mut answers {
             Ok(answers) => {
-                let fetched = answers.remove(&key(&partition)).unwrap_or(Err(Error::NoLeader));
+                let fetched = answers.remove(&sides.key(side, &partition)).unwrap_or(Err(Error::NoLeader));
                 let chunk = fetched.and_then(|fetched| chunk(&fetched, &mut position));
                 chunk.map_err(|error| match error {
                     Error::Code { code: ErrorCode::ThrottlingQuotaExceeded, .. } => Fault::Throttled(side),
@@ -130,9 +143,10 @@ fn chunk(fetched: &Fetched, position: &mut Position) -> Result<Chunk, Error> {
 }
 
 /// Whether anything but the records of open or aborted transactions lies beyond the last stable offset.
-pub async fn hides_records(client: &Client, partition: &Partition) -> Result<bool, Error> {
-    let Bounds { stable_end, end, .. } = client.extent(&key(partition)).await?;
-    let fetched = client.fetch_partition(&position(partition, stable_end), TRANSACTION_BYTES_MAX, false).await?;
+pub async fn hides_records(sides: &Sides, side: Side, partition: &Partition) -> Result<bool, Error> {
+    let Bounds { stable_end, end, .. } = sides.extent(side, partition).await?;
+    let position = sides.position(side, partition, stable_end);
+    let fetched = sides.client(side).fetch_partition(&position, TRANSACTION_BYTES_MAX, false).await?;
     let batches = fetched.all_batches()?;
     let read_to = batches.last().map_or(stable_end, |batch| batch.header().last_offset() + 1);
     let commits =

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use node_client::{Client, Error};
+use node_client::Error;
 use node_services::migrations::NoteChange;
 use node_tools::output::warn;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ use wire::kafka::batch::{Batch, BatchBuilder};
 
 use super::pairs::{Layout, Pair, Pairs};
 use super::reader::{Backlog, BatchReader};
-use super::sides::{fault_at, key};
+use super::sides::fault_at;
 use super::writer::Writer;
 use crate::ledger::Ledger;
 use crate::source::{Bounds, Fault, Moved, Partition, Side, records_of};
@@ -128,10 +128,6 @@ impl<'a> Transfer<'a> {
         if self.writer.to == Side::Source { &mut self.checkpoint.back } else { &mut self.checkpoint.late }
     }
 
-    fn destination(&self) -> &'a Client {
-        self.writer.sides.client(self.writer.to)
-    }
-
     /// The change that stores the checkpoint.
     pub fn note(&self) -> NoteChange {
         notes::set(notes::checkpoint_key(self.partition), &self.checkpoint)
@@ -150,7 +146,7 @@ impl<'a> Transfer<'a> {
         let Writer { sides, to, .. } = self.writer;
         let reverse = if to == Side::Source { &self.checkpoint.late } else { &self.checkpoint.back };
         let range = copied.max(origin.start)..origin.stable_end;
-        let batches = BatchReader::new(sides.client(to.other()), self.partition, range);
+        let batches = BatchReader::new(sides, to.other(), self.partition, range);
         let mut backlog = Backlog::new(batches, reverse.producer_ids());
         self.read_back(&mut backlog, destination.end).await?;
         Ok(backlog)
@@ -185,7 +181,7 @@ impl<'a> Transfer<'a> {
     async fn read_back(&mut self, backlog: &mut Backlog<'_>, end: i64) -> Result<(), Fault> {
         let is_to_source = self.writer.to == Side::Source;
         let from = self.flow().checked;
-        let mut batches = BatchReader::new(self.destination(), self.partition, from..end);
+        let mut batches = BatchReader::new(self.writer.sides, self.writer.to, self.partition, from..end);
         while let Some(batch) = batches.next().await? {
             let header = *batch.header();
             if let Some(producer) = self.flow().producer.filter(|producer| producer.id == header.producer_id) {
@@ -228,6 +224,7 @@ impl<'a> Transfer<'a> {
     /// Sends one batch, and returns the offset after it. Lowers `records_max` until the destination takes the size.
     async fn append(&mut self, backlog: &mut Backlog<'_>, records_max: &mut usize) -> Result<i64, Fault> {
         use ErrorCode::{MessageTooLarge, OutOfOrderSequenceNumber, RecordListTooLarge, UnknownProducerId};
+        let Writer { sides, to, .. } = self.writer;
         let producer = self.producer().await?;
         let mut unconfirmed = None;
         loop {
@@ -243,7 +240,7 @@ impl<'a> Transfer<'a> {
                 }
                 Err(Error::Code { code: OutOfOrderSequenceNumber, .. }) if unconfirmed.is_none() => {
                     let Partition { log, index } = self.partition;
-                    let last = self.destination().last_sequence(log, *index, producer.id).await?;
+                    let last = sides.client(to).last_sequence(sides.topic(to, log), *index, producer.id).await?;
                     let count = last.map(|last| producer.records_before(last.wrapping_add(1)));
                     let Some(count @ 1..) = count else { break };
                     unconfirmed = Some(count);
@@ -254,7 +251,7 @@ impl<'a> Transfer<'a> {
         }
 
         // The broker has forgotten the producer, or has deleted its last batches, unless those have just arrived.
-        let end = self.destination().extent(&key(self.partition)).await?.end;
+        let end = sides.extent(to, self.partition).await?.end;
         self.read_back(backlog, end).await?;
         if self.flow().producer == Some(producer) { Err(self.replace_producer()) } else { Ok(end) }
     }

@@ -36,15 +36,17 @@ pub struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub async fn create_topic(self, topic: &str, partitions: i32, configs: &[(String, String)]) -> Result<()> {
-        self.check_ids(topic).await?;
+    pub async fn create_topic(self, log: &str, partitions: i32, configs: &[(String, String)]) -> Result<()> {
+        self.check_ids(log).await?;
+        let topic = self.sides.topic(self.to, log);
         let created = self.client().create_topic(topic, partitions, -1, configs).await;
         created.with_context(|| format!("cannot create topic {topic}"))?;
         self.await_partitions(topic, 0..partitions).await
     }
 
-    pub async fn add_partitions(self, topic: &str, count: i32) -> Result<()> {
-        self.check_ids(topic).await?;
+    pub async fn add_partitions(self, log: &str, count: i32) -> Result<()> {
+        self.check_ids(log).await?;
+        let topic = self.sides.topic(self.to, log);
         self.client()
             .grow_topic(topic, count)
             .await
@@ -67,20 +69,21 @@ impl Writer<'_> {
     }
 
     /// `equal` are the keys that need no update.
-    pub async fn set_configs(self, topic: &str, updates: Vec<ConfigUpdate>, equal: &[String]) -> Result<()> {
+    pub async fn set_configs(self, log: &str, updates: Vec<ConfigUpdate>, equal: &[String]) -> Result<()> {
         for key in equal.iter().filter(|_| self.to == Side::Source) {
-            way_back::forget(self.ledger, topic, key).await?;
+            way_back::forget(self.ledger, log, key).await?;
         }
         let mut changes = Vec::new();
         for ConfigUpdate { key, value, shortens } in updates {
-            if !shortens || self.may_remove(topic, &key, format!("the config {key}={value}")).await? {
+            if !shortens || self.may_remove(log, &key, format!("the config {key}={value}")).await? {
                 changes.push(ConfigChange::Set(key, value));
             }
         }
         if changes.is_empty() {
             return Ok(());
         }
-        self.check_ids(topic).await?;
+        self.check_ids(log).await?;
+        let topic = self.sides.topic(self.to, log);
         let altered = self.client().alter_topic(topic, &changes).await;
         altered.with_context(|| format!("cannot change the configs of topic {topic}"))
     }
@@ -93,7 +96,7 @@ impl Writer<'_> {
             return Ok(None);
         }
         self.check_ids(log).await?;
-        Ok(Some(self.client().delete_records(log, *index, offset).await))
+        Ok(Some(self.client().delete_records(self.sides.topic(self.to, log), *index, offset).await))
     }
 
     /// Returns an id and an epoch.
@@ -104,19 +107,20 @@ impl Writer<'_> {
     /// The inner result is the broker's response: the offset of the batch, or an error.
     pub async fn append(self, partition: &Partition, batch: Bytes) -> Result<Result<i64, Error>, Fault> {
         // Metadata would describe all partitions for each batch. A step reaches one partition, by its topic's id.
-        let step = PartitionStep { topic: partition.log.clone(), partition: partition.index, step: MirrorStep::Status };
+        let topic = self.sides.topic(Side::Flotilla, &partition.log).to_owned();
+        let step = PartitionStep { topic, partition: partition.index, step: MirrorStep::Status };
         self.ledger.steps(vec![step]).await?.pop().context("the response is empty")?.map_err(anyhow::Error::from)?;
-        Ok(self.client().produce(&partition.log, partition.index, -1, batch).await)
+        Ok(self.client().produce(self.sides.topic(self.to, &partition.log), partition.index, -1, batch).await)
     }
 
     pub async fn commit(self, group: &str, positions: &Positions) -> Result<()> {
-        let mut topics = Vec::from_iter(positions.keys().map(|partition| &partition.log));
-        topics.dedup();
-        for topic in topics {
-            self.check_ids(topic).await?;
+        let mut logs = Vec::from_iter(positions.keys().map(|partition| &partition.log));
+        logs.dedup();
+        for log in logs {
+            self.check_ids(log).await?;
         }
 
-        let (commits, share_starts) = groups::by_type(positions);
+        let (commits, share_starts) = groups::by_type(self.sides, self.to, positions);
         if !commits.is_empty() {
             self.client().group_admin().commit_all(group, &commits).await?;
         }
@@ -134,14 +138,16 @@ impl Writer<'_> {
         Ok(Removal { log, part, description, doubt: None }.permit(self.ledger, self.to).await?.is_some())
     }
 
-    async fn check_ids(self, topic: &str) -> Result<()> {
+    async fn check_ids(self, log: &str) -> Result<()> {
         if self.to == Side::Flotilla {
             return Ok(());
         }
-        let ours = self.ledger.record().topics.get(topic).map(|state| state.id.to_string());
-        let theirs = self.ledger.note::<LogEntry>(&notes::entry_key(topic)).and_then(|entry| entry.identity);
-        ensure!(ours.is_some(), "topic {topic} is not in the migration");
+        let ours =
+            self.ledger.record().topics.get(self.sides.topic(Side::Flotilla, log)).map(|state| state.id.to_string());
+        let theirs = self.ledger.note::<LogEntry>(&notes::entry_key(log)).and_then(|entry| entry.identity);
+        ensure!(ours.is_some(), "topic {log} is not in the migration");
         for (side, expected) in [(Side::Flotilla, ours), (Side::Source, theirs)] {
+            let topic = self.sides.topic(side, log);
             let listed = self.sides.client(side).metadata(Some(&[topic]), false).await?.topics.pop();
             let id = listed.filter(|listed| !listed.partitions.is_empty()).map(|listed| listed.topic_id.to_string());
             ensure!(id == expected, "topic {topic} in {} is not the one that was moved", side.in_words());

@@ -1,4 +1,5 @@
 //! The JetStream API, as far as a migration needs it. Invariant: a list names everything, or the request fails.
+//! Arguments and results have the names that the streams have at the source.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::client::Client;
+use crate::source::Log;
 
 pub const NO_MESSAGE: u32 = 10037;
 /// Flotilla rejects these fields of a stream, and a copy needs neither: it keeps the sequences, and each consumer has
@@ -84,6 +86,23 @@ impl State {
 impl Stream {
     pub fn name(&self) -> &str {
         self.config["name"].as_str().unwrap_or_default()
+    }
+
+    pub fn to_log(&self) -> Log {
+        let subjects = self.config["subjects"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        Log {
+            name: self.name().to_owned(),
+            identity: self.created.clone(),
+            partitions: 1,
+            is_sparse: true,
+            tombstone_retention: None,
+            subjects: subjects.map(str::to_owned).collect(),
+        }
+    }
+
+    fn with_name(mut self, name: &str) -> Self {
+        self.config["name"] = name.into();
+        self
     }
 
     pub fn limit(&self, field: &str) -> Option<u64> {
@@ -174,25 +193,41 @@ impl Client {
     }
 
     pub async fn stream(&self, name: &str) -> Result<Stream> {
-        self.call(&format!("STREAM.INFO.{name}"), &json!({})).await
+        let stream: Stream = self.call(&format!("STREAM.INFO.{}", self.name_of(name)), &json!({})).await?;
+        Ok(stream.with_name(name))
     }
 
     pub async fn streams(&self) -> Result<Listing<Stream>> {
-        self.list("STREAM.LIST", "streams").await
+        let Listing { online, offline } = self.list::<Stream>("STREAM.LIST", "streams").await?;
+        let log_of = |name: &str| self.renames.log_on(self.side, name).map(str::to_owned);
+        let online = online.into_iter().filter_map(|stream| {
+            let log = log_of(stream.name())?;
+            Some(stream.with_name(&log))
+        });
+        Ok(Listing { online: online.collect(), offline: offline.iter().filter_map(|name| log_of(name)).collect() })
     }
 
     pub async fn consumers(&self, stream: &str) -> Result<Vec<Consumer>> {
+        let stream = self.name_of(stream);
         let Listing { online, offline } = self.list(&format!("CONSUMER.LIST.{stream}"), "consumers").await?;
         ensure!(offline.is_empty(), "these consumers of {stream} do not respond: {}", offline.join(", "));
         Ok(online)
     }
 
     pub async fn create_stream(&self, original: &Stream) -> Result<Stream> {
-        self.call(&format!("STREAM.CREATE.{}", original.name()), &original.portable_config()).await
+        self.put_stream("CREATE", original.name(), original.portable_config()).await
+    }
+
+    /// `verb` is `CREATE` or `UPDATE`.
+    pub async fn put_stream(&self, verb: &str, name: &str, mut config: Value) -> Result<Stream> {
+        config["name"] = self.name_of(name).into();
+        let stream: Stream = self.call(&format!("STREAM.{verb}.{}", self.name_of(name)), &config).await?;
+        Ok(stream.with_name(name))
     }
 
     /// Creates or updates the consumer. It keeps its deliver policy, which its application states at each start.
     pub async fn put_consumer(&self, stream: &str, original: &Consumer) -> Result<Consumer> {
+        let stream = self.name_of(stream);
         let request = json!({"stream_name": stream, "config": without_server_metadata(&original.config)});
         self.call(&format!("CONSUMER.CREATE.{stream}.{}", original.name), &request).await
     }

@@ -57,6 +57,7 @@ pub async fn assess(context: &Context, run: &Run) -> Result<Report> {
         report.unknown("stream", name, "It is offline.", "Start its servers, or leave it out with --only.");
     }
     streams.retain(|stream| is_selected(&run.only, stream.name()));
+    report.found.logs = streams.iter().map(Stream::to_log).collect();
     for stream in &streams {
         let consumers = source.consumers(stream.name()).await.unwrap_or_else(|error| {
             let reason = format!("The consumers cannot be listed: {error:#}.");

@@ -16,6 +16,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::timeout;
 
+use crate::rename::Renames;
 use crate::source::Side;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,6 +30,8 @@ pub struct Client {
     pub side: Side,
     /// The contents of a credentials file.
     pub creds: Option<Secret>,
+    /// Empty for the source.
+    pub renames: Renames,
     addresses: Vec<String>,
     credentials: Credentials,
     connection: OnceCell<async_nats::Client>,
@@ -40,7 +43,20 @@ impl Client {
     /// A password without a user name is sent as a token.
     pub fn new(side: Side, addresses: Vec<String>, credentials: Credentials) -> Self {
         let failure = watch::Sender::default();
-        Self { side, creds: None, addresses, credentials, connection: OnceCell::new(), failure }
+        Self {
+            side,
+            creds: None,
+            renames: Renames::default(),
+            addresses,
+            credentials,
+            connection: OnceCell::new(),
+            failure,
+        }
+    }
+
+    /// The name that this server has for a stream of the source.
+    pub fn name_of<'a>(&'a self, stream: &'a str) -> &'a str {
+        self.renames.name_on(self.side, stream)
     }
 
     pub async fn server_info(&self) -> Result<ServerInfo> {

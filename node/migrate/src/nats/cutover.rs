@@ -55,12 +55,13 @@ impl Nats<'_> {
         }
 
         let to = json!({"to": {"offset": position}});
-        let seek = node_tools::api::seek_cursor(&self.context.admin, name, &original.name, &to);
+        let mirror = self.flotilla.name_of(name);
+        let seek = node_tools::api::seek_cursor(&self.context.admin, mirror, &original.name, &to);
         let placed = seek.query("vhost", &self.context.vhost).await?.offset;
         let skipped = self.flotilla.read(name, position..placed, 1).await?;
         ensure!(skipped.batches.is_empty(), "it was placed after sequence {placed} instead of {position}");
 
-        let operation = format!("CONSUMER.INFO.{name}.{}", original.name);
+        let operation = format!("CONSUMER.INFO.{mirror}.{}", original.name);
         let unread = self.flotilla.call::<Consumer>(&operation, &json!({})).await?.num_pending;
         let group = format!("{name}/{}", original.name);
         if unread > original.num_pending {
@@ -96,7 +97,7 @@ impl Nats<'_> {
             }
             for batch in self.source.take(name, &mut unread).await?.batches {
                 for record in batch.records(BATCH_BYTES_MAX)? {
-                    self.publish(name, record?).await?;
+                    self.publish(self.flotilla.name_of(name), record?).await?;
                     count += 1;
                 }
             }

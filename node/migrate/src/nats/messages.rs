@@ -129,7 +129,7 @@ impl Client {
     /// Asks for the next message from each of `window` offsets, and adds those below `end` to the chunk.
     async fn extend(&self, stream: &str, chunk: &mut Chunk, window: usize, end: i64) -> Result<(), Fault> {
         let offsets = (chunk.next..end).take(window);
-        let operation = format!("STREAM.MSG.GET.{stream}");
+        let operation = format!("STREAM.MSG.GET.{}", self.name_of(stream));
         let get = async |offset: i64| self.call(&operation, &json!({"seq": offset + 1, "next_by_subj": ">"})).await;
 
         for (offset, response) in offsets.clone().zip(join_all(offsets.map(get)).await) {
@@ -155,7 +155,8 @@ impl Client {
 
     /// nats-server also answers "no message" if it cannot read one, so the last message must not be in `range`.
     async fn check_empty(&self, stream: &str, range: Range<i64>) -> Result<()> {
-        let last = self.call(&format!("STREAM.MSG.GET.{stream}"), &json!({"last_by_subj": ">"})).await;
+        let operation = format!("STREAM.MSG.GET.{}", self.name_of(stream));
+        let last = self.call(&operation, &json!({"last_by_subj": ">"})).await;
         let last = optional::<Found>(last, NO_MESSAGE).context("cannot read the last message")?;
         ensure!(
             last.is_none_or(|last| last.message.seq <= range.start || last.message.seq > range.end),

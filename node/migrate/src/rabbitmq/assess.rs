@@ -8,9 +8,12 @@ use super::import::{is_essential, preview};
 use super::inventory::{
     Inventory, USERS_REMEDY, VHOST_REMEDY, get, is_movable, label, management_api, rows, setting, text,
 };
+use super::placement::Placement;
+use super::read_target;
 use crate::Context;
 use crate::args::Run;
 use crate::assess::{Report, TemporaryNode, Usage};
+use crate::clash::Target;
 
 /// By default, a queue keeps acknowledged messages for seven days.
 const HISTORY_SECONDS: u64 = 7 * 24 * 60 * 60;
@@ -27,6 +30,8 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
     for vhost in &inventory.hidden_vhosts {
         report.unknown("definitions", format!("the virtual host {vhost}"), denied, VHOST_REMEDY);
     }
+
+    Box::pin(check_names(context, &inventory, &mut report)).await?;
 
     let node = Box::pin(TemporaryNode::start()).await?;
     judge_definitions(&mut report, &inventory.definitions, &preview(&node.admin, &inventory.definitions).await?);
@@ -60,6 +65,25 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
         report.usage = Usage { bytes: None, messages: None, bytes_per_second: None, ..report.usage };
     }
     Ok(report)
+}
+
+/// Fails only for a wrong `--vhost` or `--rename`.
+async fn check_names(context: &Context, inventory: &Inventory, report: &mut Report) -> anyhow::Result<()> {
+    let target = Box::pin(read_target(&context.admin)).await;
+    let placement = Placement::new(context, inventory, target.as_ref().unwrap_or(&Target::default()))?;
+    for queue in inventory.queues.iter().filter(|queue| placement.name_of(queue) != text(queue, "name")) {
+        report.renames("queue", &label(queue), placement.name_of(queue));
+    }
+
+    let clashes = match target {
+        Ok(target) => Box::pin(placement.clashes(&context.admin, inventory, &target)).await,
+        Err(error) => Err(error),
+    };
+    for (queue, clash) in clashes.iter().flatten() {
+        report.clashes("queue", queue, clash);
+    }
+    report.end_clash_check(&context.admin, clashes.map(drop));
+    Ok(())
 }
 
 fn judge_definitions(report: &mut Report, definitions: &Value, tried: &Value) {

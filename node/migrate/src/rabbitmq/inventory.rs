@@ -108,7 +108,7 @@ impl Inventory {
     }
 
     fn drop_transient_and_secret(&mut self) {
-        let lasting = self.queues.iter().filter(|queue| queue["durable"] == true && queue["exclusive"] != true);
+        let lasting = self.queues.iter().filter(|queue| is_lasting(queue));
         let lasting: BTreeSet<String> = lasting.map(label).collect();
         retain(&mut self.definitions, |list, row| match list {
             "queues" => lasting.contains(&label(row)),
@@ -143,6 +143,22 @@ impl Inventory {
                 dropped.extend(set);
             }
         }
+        self.drop_definitions(&dropped);
+    }
+
+    /// Removes the queues with these labels, and all that must move with them. Returns the removed queues.
+    pub fn leave_out<'a>(&mut self, labels: impl Iterator<Item = &'a String>) -> Vec<Value> {
+        let mut dropped: BTreeSet<String> = labels.map(|label| format!("queue {label}")).collect();
+        for set in &self.sets {
+            if !set.is_disjoint(&dropped) {
+                dropped.extend(set.iter().cloned());
+            }
+        }
+        self.drop_definitions(&dropped);
+        self.queues.extract_if(.., |queue| dropped.contains(&member("queue", queue, "name"))).collect()
+    }
+
+    fn drop_definitions(&mut self, dropped: &BTreeSet<String>) {
         retain(&mut self.definitions, |list, row| match list {
             "queues" => !dropped.contains(&member("queue", row, "name")),
             "exchanges" => !dropped.contains(&member("exchange", row, "name")),
@@ -180,9 +196,14 @@ impl Inventory {
     }
 }
 
+/// Whether the queue is imported.
+pub fn is_lasting(queue: &Value) -> bool {
+    queue["durable"] == true && queue["exclusive"] != true
+}
+
 /// A shovel that reconnects would make RabbitMQ delete an auto-delete queue with its messages.
 pub fn is_movable(queue: &Value) -> bool {
-    queue["durable"] == true && queue["exclusive"] != true && queue["auto_delete"] != true
+    is_lasting(queue) && queue["auto_delete"] != true
 }
 
 /// The value of a queue's argument, or else of its policy. `key` has no `x-`.

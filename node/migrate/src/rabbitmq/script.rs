@@ -5,22 +5,31 @@ use std::path::{Path, absolute};
 
 use model::controller::topology::topic_name;
 use node_tools::{credentials, http};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::inventory::{Inventory, OWN_PREFIX, is_movable, text};
+use super::placement::Placement;
 use crate::Context;
 use crate::web::SourceApi;
 
 const TEMPLATE: &str = include_str!("shovels.sh");
 /// The template's line that the settings replace.
 const PLACEHOLDER: &str = "declare rabbitmq_url rabbitmq_user has_default_limit flotilla_urls flotilla_amqp \
-    flotilla_ca scope only known queues";
+    flotilla_ca\ndeclare scope only known skipped queues";
 const NAME_BYTES_MAX: usize = 255 - OWN_PREFIX.len();
+
+/// A selected queue that gets no shovel, because of a clash.
+pub struct LeftOut {
+    pub queue: Value,
+    pub sentence: String,
+}
 
 pub async fn write(
     context: &Context,
     api: &SourceApi,
     inventory: &Inventory,
+    placement: &Placement,
+    left_out: &[LeftOut],
     only: &[String],
 ) -> anyhow::Result<String> {
     let ca = credentials::trusted_ca_file().map(absolute).transpose()?;
@@ -28,9 +37,9 @@ pub async fn write(
     let admins = http::parse(&context.admin)?;
     let urls: Vec<String> = admins.iter().map(|admin| quoted(&format!("{scheme}://{}", admin.host_port))).collect();
     let patterns = Vec::from_iter(only.iter().map(|pattern| quoted(pattern)));
-    let known = Vec::from_iter(
-        inventory.queues.iter().filter(|queue| is_movable(queue)).map(|queue| [&queue["vhost"], &queue["name"]]),
-    );
+    let known = inventory.queues.iter().chain(left_out.iter().map(|it| &it.queue)).filter(|queue| is_movable(queue));
+    let known = Vec::from_iter(known.map(|queue| [&queue["vhost"], &queue["name"]]));
+    let skipped = Vec::from_iter(left_out.iter().map(|it| it.sentence.as_str())).join("\n");
     let mut lines = vec![
         format!("rabbitmq_url={}", quoted(&api.url)),
         format!("rabbitmq_user={}", quoted(api.user())),
@@ -41,15 +50,19 @@ pub async fn write(
         format!("scope={}", quoted(&context.source.path)),
         format!("only=({})", if patterns.is_empty() { quoted("*") } else { patterns.join(" ") }),
         format!("known={}", quoted(&json!(known).to_string())),
-        "queues=( # virtual host, queue, shovel".to_owned(),
+        format!("skipped={}", quoted(&skipped)),
+        "queues=( # virtual host and queue in RabbitMQ, the same in Flotilla, shovel".to_owned(),
     ];
 
     for queue in inventory.queues.iter().filter(|queue| is_movable(queue)) {
-        let name = text(queue, "name");
+        // The shovel's exchange has the same name, which must be unique in Flotilla too.
+        let name = placement.name_of(queue);
         // Outside the default virtual host, a topic's name is the start of the queue's name and a hash.
         let short = if name.len() > NAME_BYTES_MAX { topic_name("", name) } else { name.to_owned() };
         let shovel = format!("{OWN_PREFIX}{short}");
-        lines.push(format!("  {}", [text(queue, "vhost"), name, &shovel].map(quoted).join(" ")));
+        let vhost = text(queue, "vhost");
+        let words = [vhost, text(queue, "name"), placement.vhost_of(vhost), name, shovel.as_str()];
+        lines.push(format!("  {}", words.map(quoted).join(" ")));
     }
     lines.push(")".to_owned());
     Ok(TEMPLATE.replacen(PLACEHOLDER, &lines.join("\n"), 1))

@@ -15,7 +15,8 @@
 # Flotilla's CA on the RabbitMQ nodes.
 set -euo pipefail
 
-declare rabbitmq_url rabbitmq_user has_default_limit flotilla_urls flotilla_amqp flotilla_ca scope only known queues
+declare rabbitmq_url rabbitmq_user has_default_limit flotilla_urls flotilla_amqp flotilla_ca
+declare scope only known skipped queues
 
 fail() {
   echo "error: $*" >&2
@@ -49,12 +50,21 @@ holds() {
 }
 
 each_queue() {
-  for ((index = 0; index < ${#queues[@]}; index += 3)); do
-    vhost=$(encode "${queues[index]}") queue=${queues[index + 1]} shovel=${queues[index + 2]}
-    queue_path=$(encode "$queue") shovel_path=$(encode "$shovel")
+  for ((index = 0; index < ${#queues[@]}; index += 5)); do
+    vhost=$(encode "${queues[index]}") queue=${queues[index + 1]}
+    flotilla_vhost=$(encode "${queues[index + 2]}") flotilla_queue=${queues[index + 3]}
+    shovel=${queues[index + 4]}
+    shovel_path=$(encode "$shovel")
     "$1"
   done
 }
+
+# Each of these prints a name of the current queue on one side. Only name_in does not encode it for a URL.
+vhost_in() { if [ "$1" = RabbitMQ ]; then printf %s "$vhost"; else printf %s "$flotilla_vhost"; fi; }
+name_in() { if [ "$1" = RabbitMQ ]; then printf %s "$queue"; else printf %s "$flotilla_queue"; fi; }
+queue_in() { encode "$(name_in "$1")"; }
+
+describe() { api "$1" GET "queues/$(vhost_in "$1")/$(queue_in "$1")"; }
 
 # Prints the side to which the queue's shovel moves messages.
 destination() {
@@ -87,10 +97,10 @@ new_queues() {
 }
 
 check() {
-  old=$(api "$from" GET "queues/$vhost/$queue_path")
-  new=$(api "$to" GET "queues/$vhost/$queue_path")
-  [ "$old" != null ] || fail "$from has no queue $queue: remove its line from this script"
-  [ "$new" != null ] || fail "$to has no queue $queue: declare it, or import the definitions again"
+  old=$(describe "$from")
+  new=$(describe "$to")
+  [ "$old" != null ] || fail "$from has no queue $(name_in "$from"): remove its line from this script"
+  [ "$new" != null ] || fail "$to has no queue $(name_in "$to"): declare it, or import the definitions again"
   current=$(destination)
   [ "$current" != "$to" ] || return 0
 
@@ -117,7 +127,7 @@ check() {
 }
 
 start() {
-  old=$(api "$from" GET "queues/$vhost/$queue_path")
+  old=$(describe "$from")
   current=$(destination)
   consumer_arguments='{}'
   if holds "$old" '.type == "stream"'; then
@@ -134,14 +144,15 @@ start() {
   fi
 
   # A fanout exchange keeps the routing key, and ignores CC. It is deleted with its queue, which stops the shovel.
-  api "$to" PUT "exchanges/$vhost/$shovel_path" '{"type": "fanout", "durable": true, "auto_delete": true}'
-  api "$to" POST "bindings/$vhost/e/$shovel_path/q/$queue_path" '{}'
+  to_vhost=$(vhost_in "$to")
+  api "$to" PUT "exchanges/$to_vhost/$shovel_path" '{"type": "fanout", "durable": true, "auto_delete": true}'
+  api "$to" POST "bindings/$to_vhost/e/$shovel_path/q/$(queue_in "$to")" '{}'
 
   # Both directions use the same name, so messages never move in a circle.
-  definition=$(jq -n --arg from "$from" --arg to "$to" --arg vhost "$vhost" --arg queue "$queue" \
-    --arg exchange "$shovel" --arg hosts "$flotilla_amqp" --arg ca "${SHOVEL_CA:-$flotilla_ca}" \
-    --argjson arguments "$consumer_arguments" '
-    def uri: "\(env.SHOVEL_USER | @uri):\(env.SHOVEL_PASSWORD | @uri)@\(.)/\($vhost)"
+  definition=$(jq -n --arg from "$from" --arg to "$to" --arg vhost "$vhost" --arg flotilla_vhost "$flotilla_vhost" \
+    --arg queue "$(name_in "$from")" --arg exchange "$shovel" --arg hosts "$flotilla_amqp" \
+    --arg ca "${SHOVEL_CA:-$flotilla_ca}" --argjson arguments "$consumer_arguments" '
+    def uri: "\(env.SHOVEL_USER | @uri):\(env.SHOVEL_PASSWORD | @uri)@\(.)/\($flotilla_vhost)"
       | if $ca == "" then "amqp://\(.)" else "amqps://\(.)?verify=verify_peer&cacertfile=\($ca)" end;
     {"RabbitMQ": ["amqp:///\($vhost)"], "Flotilla": ($hosts | split(",") | map(uri))} | {"value": {
       "src-uri": .[$from], "src-queue": $queue, "src-consumer-args": $arguments, "src-prefetch-count": 200,
@@ -168,7 +179,7 @@ move() {
   each_queue await
 }
 
-count() { api "$1" GET "queues/$vhost/$queue_path" | jq -er '.messages // "?"' || echo '?'; }
+count() { describe "$1" | jq -er '.messages // "?"' || echo '?'; }
 
 status() { echo "$queue: $(count RabbitMQ) in RabbitMQ, $(count Flotilla) in Flotilla, $(state), to $(destination)"; }
 
@@ -179,7 +190,7 @@ stop_in_rabbitmq() {
   echo "$queue: the shovel is removed"
 }
 
-stop_in_flotilla() { api Flotilla DELETE "exchanges/$vhost/$shovel_path" > /dev/null; }
+stop_in_flotilla() { api Flotilla DELETE "exchanges/$flotilla_vhost/$shovel_path" > /dev/null; }
 
 [[ $* =~ ^(cutover|rollback|status|stop)$ ]] || fail "usage: bash $0 cutover|rollback|status|stop"
 [[ ${STREAM_OFFSET:-0} =~ ^[0-9]+$ ]] || fail "STREAM_OFFSET must be a number"
@@ -200,10 +211,12 @@ case $1 in
     missed=$(new_queues)
     [ -z "$missed" ] || fail "$missed"
     move RabbitMQ Flotilla
+    [ -z "$skipped" ] || fail "$skipped"
     ;;
   rollback) move Flotilla RabbitMQ ;;
   status)
     each_queue status
+    [ -z "$skipped" ] || echo "$skipped"
     new_queues
     ;;
   stop)

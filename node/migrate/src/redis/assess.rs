@@ -16,6 +16,7 @@ use super::server::Command;
 use super::streams::ENTRY_BYTES_MAX;
 use crate::args::is_selected;
 use crate::assess::Report;
+use crate::source::Log;
 
 /// The memory for an entry with an explicit id.
 const ID_BYTES: usize = 48;
@@ -134,6 +135,7 @@ async fn streams(source: &mut Client, only: &[String], report: &mut Report) -> R
             report.blocks("stream", shown(key), reason, "Rename the stream.");
             continue;
         };
+        report.found.logs.push(Log { name: name.to_owned(), partitions: 1, ..Log::default() });
         if let Err(error) = stream(source, name, report).await {
             report.unknown("stream", name, error, GRANT);
             report.usage.bytes = None;

@@ -1,6 +1,8 @@
 //! Sends each command to the server that has its key, on either side of a migration.
 //! Invariants: only [`Client::write`] changes a server. After any failure, the primaries are found again.
+//! Commands and results have the keys of the source. The client of Flotilla applies `--rename` to them.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use wire::resp::{shown, slot};
 use super::primaries::Primaries;
 use super::replies::ValueExt;
 use super::server::{Command, Server, Transient};
+use crate::rename::Renames;
 use crate::source::Side;
 use crate::way_back::RemovalPermit;
 
@@ -31,6 +34,8 @@ pub struct Client {
     pub database: String,
     /// The most bytes to read in a second.
     pub rate: Option<u64>,
+    /// Empty for the source.
+    pub renames: Renames,
     addresses: Vec<String>,
     credentials: Credentials,
     primaries: Option<Primaries>,
@@ -39,7 +44,8 @@ pub struct Client {
 impl Client {
     pub fn new(side: Side, addresses: Vec<String>, credentials: Credentials) -> Self {
         let name = if side == Side::Source { "Redis" } else { "Flotilla" };
-        Self { side, name, database: String::new(), rate: None, addresses, credentials, primaries: None }
+        let renames = Renames::default();
+        Self { side, name, database: String::new(), rate: None, renames, addresses, credentials, primaries: None }
     }
 
     /// Connects, unless the client is connected.
@@ -120,11 +126,25 @@ impl Client {
                 let scan = Command::new("SCAN").arg(current).arg("MATCH").arg(pattern).arg("COUNT").text(PAGE);
                 let scan = kind.into_iter().fold(scan, |scan, kind| scan.arg("TYPE").arg(kind));
                 let reply = self.send_to(index, &[&scan]).await?.remove(0);
-                visit(self, reply.at(1)?.strings()?).await?;
+                let keys = reply.at(1)?.strings()?.into_iter().filter_map(|key| self.key_at_source(key)).collect();
+                visit(self, keys).await?;
                 cursor = Some(reply.at(0)?.bytes()?).filter(|next| next != "0");
             }
         }
         Ok(())
+    }
+
+    /// `None` for the old name of a renamed stream, which is another application's key in Flotilla.
+    fn key_at_source(&self, key: Bytes) -> Option<Bytes> {
+        let Ok(name) = str::from_utf8(&key) else { return Some(key) };
+        self.renames.log_on(self.side, name).map(|log| Bytes::copy_from_slice(log.as_bytes()))
+    }
+
+    fn renamed<'a>(&self, command: &'a Command) -> Cow<'a, Command> {
+        match str::from_utf8(command.key()).ok().and_then(|key| self.renames.0.get(key)) {
+            Some(name) => Cow::Owned(command.with_key(name)),
+            None => Cow::Borrowed(command),
+        }
     }
 
     async fn any_node(&mut self) -> Result<Server> {
@@ -154,6 +174,7 @@ impl Client {
 
     /// Returns the replies in the order of the commands.
     async fn send(&mut self, commands: &[Command]) -> Result<Vec<Value>> {
+        let commands = Vec::from_iter(commands.iter().map(|command| self.renamed(command)));
         let mut by_server = BTreeMap::<usize, Vec<usize>>::new();
         for (place, command) in commands.iter().enumerate() {
             by_server.entry(self.owner(command).await?).or_default().push(place);
@@ -161,7 +182,7 @@ impl Client {
         let mut replies = BTreeMap::new();
         for (index, places) in by_server {
             for page in places.chunks(PAGE) {
-                let commands = Vec::from_iter(page.iter().map(|place| &commands[*place]));
+                let commands = Vec::from_iter(page.iter().map(|place| &*commands[*place]));
                 replies.extend(page.iter().copied().zip(self.send_to(index, &commands).await?));
             }
         }

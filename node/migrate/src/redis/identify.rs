@@ -77,7 +77,7 @@ pub async fn verify(copy: &mut StreamCopy<'_>, note: &StreamNote, topics: &Topic
     if active.is_none() && passive.is_none() {
         return Ok("deleted or expired on both sides".to_owned());
     }
-    if let Some(loss) = note.loss(topics, copy.key) {
+    if let Some(loss) = note.loss(&copy.ledger.record(), topics, copy.key) {
         bail!("{loss}");
     }
     let redis = if note.side == Side::Source { &active } else { &passive };

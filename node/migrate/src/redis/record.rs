@@ -16,12 +16,11 @@ use super::read::StreamInfo;
 use super::strings::Fingerprint;
 use crate::ledger::Topics;
 use crate::notes;
+pub use crate::notes::{REDIS_ATTEMPT as ATTEMPT, REDIS_STREAM as STREAM};
+use crate::rename::Renames;
 use crate::source::Side;
 
-pub const STREAM: &str = "redis-stream/";
 pub const STRINGS: &str = "redis-strings/";
-/// The last id that a copy of the stream has set out to write. An interrupted copy leaves entries up to there.
-pub const ATTEMPT: &str = "redis-attempt/";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct StreamNote {
@@ -71,8 +70,8 @@ impl StreamNote {
     }
 
     /// Why Flotilla no longer has the stream that has moved there.
-    pub fn loss(&self, topics: &Topics, key: &str) -> Option<&'static str> {
-        topics.loss(&topic_of(key), self.topic.filter(|_| self.side == Side::Flotilla)?)
+    pub fn loss(&self, migration: &Migration, topics: &Topics, key: &str) -> Option<&'static str> {
+        topics.loss(&topic_of(migration, key), self.topic.filter(|_| self.side == Side::Flotilla)?)
     }
 
     pub fn copied_mut(&mut self, side: Side) -> &mut Id {
@@ -94,10 +93,11 @@ pub struct StringsNote {
 }
 
 pub fn notes<T: DeserializeOwned>(migration: &Migration, prefix: &str) -> Result<BTreeMap<String, T>> {
-    let notes = migration.notes.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
+    let notes = migration.notes.iter().filter(|(key, _)| *key != notes::REDIS_VERSION_GUARD);
+    let notes = notes.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
     notes.map(|(name, value)| Ok((name.to_owned(), serde_json::from_str(value)?))).collect()
 }
 
-pub fn topic_of(key: &str) -> String {
-    topic_name(DEFAULT_VHOST, key)
+pub fn topic_of(migration: &Migration, key: &str) -> String {
+    topic_name(DEFAULT_VHOST, Renames::stored(migration).name_on(Side::Flotilla, key))
 }

@@ -14,6 +14,7 @@ use super::client::Client;
 use super::record::{self, STREAM, StreamNote};
 use crate::args::is_selected;
 use crate::notes;
+use crate::rename::Renames;
 use crate::source::Side;
 
 /// A list of [`MovedPattern`], in the order of their last moves.
@@ -47,9 +48,12 @@ pub async fn scan(
     Ok(keys.into_iter().filter(is_wanted).collect())
 }
 
-/// The migration that has moved a stream of this name.
-pub fn owner<'a>(migrations: &'a [Migration], key: &str) -> Option<&'a Migration> {
-    migrations.iter().find(|migration| migration.note(&format!("{STREAM}{key}")).is_some())
+/// The migration that has moved the stream that has this name in Flotilla.
+pub fn owner<'a>(migrations: &'a [Migration], name: &str) -> Option<&'a Migration> {
+    migrations.iter().find(|migration| {
+        let key = Renames::stored(migration).log_on(Side::Flotilla, name).map(|key| format!("{STREAM}{key}"));
+        key.is_some_and(|key| migration.note(&key).is_some())
+    })
 }
 
 pub fn record_move(migration: &Migration, patterns: &[String], side: Side) -> NoteChange {

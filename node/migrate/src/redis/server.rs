@@ -77,6 +77,15 @@ impl Command {
         self.arg(word.to_string())
     }
 
+    /// Replaces the first argument.
+    pub fn with_key(&self, key: &str) -> Self {
+        let mut command = self.clone();
+        if let Some(first) = command.arguments.first_mut() {
+            *first = Bytes::copy_from_slice(key.as_bytes());
+        }
+        command
+    }
+
     pub fn key(&self) -> &[u8] {
         self.arguments.first().map_or(&[], |key| key)
     }

@@ -45,7 +45,8 @@ impl StreamCopy<'_> {
         let from = self.origin.side;
         let to = self.destination.side;
         let existing = describe(self.destination, self.key).await?;
-        match note.loss(topics, self.key) {
+        let loss = note.loss(&self.ledger.record(), topics, self.key);
+        match loss {
             Some(_) if to == Side::Source => return Ok(Step::Conflict(BothWritten::Stream, Id::ZERO)),
             Some(loss) => {
                 return Ok(match self.check_moved(stream, &StreamInfo::default(), note).await? {

@@ -1,7 +1,7 @@
 //! The cutover and the rollback, which are the same steps in opposite directions: wait until the clients have stopped,
 //! copy, verify, and record the new side of the whole set.
 //! Invariants: a stream or pattern whose recorded side is already the destination is never overwritten. The set
-//! includes every stream that matches after the copy.
+//! includes every stream that matches after the copy, except those that clash with what Flotilla has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,8 +20,9 @@ use super::record::{self, LeftStream, STREAM, StreamNote, topic_of};
 use super::server::{Command, retry};
 use super::step::{ALREADY_MOVED, BothWritten, Step};
 use super::streams::StreamCopy;
-use super::{Results, report_without, selection};
+use super::{Results, clashes, report_without, selection};
 use crate::args::{Move, is_selected};
+use crate::clash::Clashes;
 use crate::late::LateRange;
 use crate::ledger::{Ledger, Topics};
 use crate::source::Side;
@@ -39,12 +40,14 @@ pub struct Switch<'a> {
     pub ledger: &'a Ledger,
     /// The cluster's other migrations.
     pub others: Vec<Migration>,
-    /// The matching streams that stay in Flotilla, because they belong to another migration.
+    /// The matching streams that stay in Flotilla, because they belong to another migration or application.
     pub foreign: BTreeSet<String>,
+    /// The matching streams that stay in Redis.
+    pub clashes: Clashes,
 }
 
 impl Switch<'_> {
-    pub async fn run(mut self, checks_way_back: bool) -> Result<Results> {
+    pub async fn run(&mut self, checks_way_back: bool) -> Result<Results> {
         let timeout = self.set.timeout;
         let mut streams = retry(timeout, async || self.select().await).await?;
         // The first check spares the wait, and the second covers the streams that have appeared during it.
@@ -69,7 +72,7 @@ impl Switch<'_> {
         }
         let mut changes = Vec::new();
         for pattern in &self.set.strings {
-            let Self { origin, destination, ledger, set, .. } = &mut self;
+            let Self { origin, destination, ledger, set, .. } = &mut *self;
             let moved =
                 retry(timeout, async || move_strings(origin, destination, ledger, pattern, set.keep_strings).await)
                     .await?;
@@ -94,11 +97,14 @@ impl Switch<'_> {
         }
 
         changes.push(selection::record_move(&self.ledger.record(), &self.set.topics, self.destination.side));
+        if self.destination.side == Side::Flotilla && !self.set.topics.is_empty() {
+            changes.push(clashes::to_note(&self.ledger.record(), &self.set.topics, &self.clashes));
+        }
         let topics = self.ledger.topics().await?;
         for (key, mut note) in streams {
             if copies.contains_key(&key) {
                 note.side = self.destination.side;
-                note.topic = topics.id(&topic_of(&key));
+                note.topic = topics.id(&topic_of(&self.ledger.record(), &key));
             }
             changes.push(notes::set(format!("{STREAM}{key}"), &note));
         }
@@ -118,6 +124,9 @@ impl Switch<'_> {
                 late.extend(runs.into_iter().map(|(first, last)| LateRange::new(&key, first, last)));
             }
         }
+        for (key, clash) in &self.clashes {
+            warn(format!("stream {key}: {clash}"));
+        }
         Ok(late)
     }
 
@@ -133,23 +142,45 @@ impl Switch<'_> {
         let migration = self.ledger.record();
         let mut streams: Streams = record::notes(&migration, STREAM)?;
         streams.retain(|key, _| is_selected(patterns, key));
+        let mut keys = BTreeSet::new();
         for key in selection::scan(&mut self.origin, &mut self.destination, &migration, patterns).await? {
             let name = String::from_utf8_lossy(&key).into_owned();
             ensure!(key == name, "the key {name} is not UTF-8: rename the stream");
-            if let Some(owner) = selection::owner(&self.others, &name).filter(|_| !streams.contains_key(&name)) {
-                let problem = format!("the stream {name} belongs to the migration from {}", owner.source.url);
-                ensure!(self.destination.side == Side::Source, problem);
-                if self.foreign.insert(name) {
-                    warn(format!("{problem}, and stays in Flotilla"));
-                }
-                continue;
+            if streams.contains_key(&name) || !self.stays_in_flotilla(&name) {
+                keys.insert(name);
             }
-            streams.entry(name).or_insert(StreamNote::equal(self.origin.side, Id::ZERO));
         }
+        if self.destination.side == Side::Flotilla {
+            self.clashes = Box::pin(clashes::find(&mut self.destination, self.ledger, &keys, self.set.late)).await?;
+        }
+        for key in keys.into_iter().filter(|key| !self.clashes.contains_key(key)) {
+            streams.entry(key).or_insert(StreamNote::equal(self.origin.side, Id::ZERO));
+        }
+
         for pattern in patterns.chunks(1) {
-            ensure!(streams.keys().any(|key| is_selected(pattern, key)), "no stream matches {}", pattern[0]);
+            let has_match = streams.keys().chain(self.clashes.keys()).any(|key| is_selected(pattern, key));
+            ensure!(has_match, "no stream matches {}", pattern[0]);
         }
         Ok(streams)
+    }
+
+    /// Whether a rollback skips a stream that has never moved. Warns once for each.
+    fn stays_in_flotilla(&mut self, key: &str) -> bool {
+        if self.destination.side == Side::Flotilla {
+            return false;
+        }
+        let is_named = self.set.topics.iter().any(|pattern| pattern == key);
+        let reason = match selection::owner(&self.others, self.origin.renames.name_on(Side::Flotilla, key)) {
+            Some(owner) => format!("belongs to the migration from {}", owner.source.url),
+            None if !is_named && notes::clashes(&self.ledger.record()).contains_key(key) => {
+                "has not come from this Redis".to_owned()
+            }
+            None => return false,
+        };
+        if self.foreign.insert(key.to_owned()) {
+            warn(format!("the stream {key} {reason}, and stays in Flotilla"));
+        }
+        true
     }
 
     async fn check_way_back(&mut self, streams: &Streams) -> Result<()> {
@@ -237,7 +268,7 @@ impl Switch<'_> {
                     *note.copied_mut(from.other()) = after;
                 }
                 if note.side == from {
-                    note.topic = topics.id(&topic_of(key));
+                    note.topic = topics.id(&topic_of(&copy.ledger.record(), key));
                     copy.create_groups(stream).await?;
                 }
                 Box::pin(copy.append_late(stream, note)).await?;
