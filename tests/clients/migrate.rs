@@ -22,6 +22,18 @@ fn a_migration_without_options_destroys_and_omits_nothing() {
 }
 
 #[test]
+#[ignore = "test-all: slow"]
+fn a_migration_names_clashes_and_renames_logs() {
+    passes("flotilla_names");
+}
+
+#[test]
+#[ignore = "test-long: needs java, rabbitmq, redis-server-8.8 and jq"]
+fn three_brokers_with_one_name_move_into_one_cluster() {
+    passes("three_brokers");
+}
+
+#[test]
 #[ignore = "test-long: needs java and openssl"]
 fn a_dry_run_assesses_kafka() {
     passes("kafka_assess");

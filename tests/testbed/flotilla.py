@@ -1,5 +1,6 @@
 """Flotilla clusters, as `flotilla dev` or as separate servers, and the command line as their client."""
 
+import functools
 import json
 import os
 import shutil
@@ -28,8 +29,16 @@ def kafka_login(user: str, password: str, ca: str | Path) -> dict[str, str]:
             "sasl.password": password, "ssl.ca.location": str(ca)}
 
 
+@functools.cache
+def unused_address() -> str:
+    return f"127.0.0.1:{free_ports()}"
+
+
 def attempt(*words: Any, env: dict[str, str] | None = None, binary: Path = BINARY) -> subprocess.CompletedProcess[str]:
     """Runs `flotilla WORDS`, and appends its output to commands.log."""
+    # The dry run of a migration would read whichever cluster runs at the default address.
+    if words[:2] == ("migrate", "run") and "--dry-run" in words:
+        env = {"FLOTILLA_ADMIN": unused_address()} | (env or {})
     result = subprocess.run([str(binary), *map(str, words)], env=ENVIRONMENT | (env or {}), cwd=WORK, text=True,
                             stdin=subprocess.DEVNULL, capture_output=True, timeout=current.timeout_s)
     with (WORK / "commands.log").open("a") as log:

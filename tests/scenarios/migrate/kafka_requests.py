@@ -156,7 +156,7 @@ def copy_with_early_clients(kafka: RecordedKafka, prefix: str, *options: str) ->
     new.create(f"{prefix}.used", 1, {"retention.ms": HOUR_MS})
     new.write(f"{prefix}.used", [100])
 
-    move.do(f"run {kafka.url} --only {prefix}* --dry-run")
+    move.refuses(f"run {kafka.url} --only {prefix}* --dry-run", f"records in the topic {prefix}.used", "3 in Flotilla")
     move.start(*options)
     move.await_equal(*named(prefix, "moved deleted recreated foreign mirror narrow"))
     assert new.partitions(f"{prefix}.narrow") == 3

@@ -232,6 +232,7 @@ def dangers_stop_only_their_stream() -> None:
         move.start()
         move.await_copy("short", "queue", "recreated", "late")
         move.run.await_output("republish is not supported")
+        move.run.await_output("name clash: Flotilla already has records in the JetStream stream taken")
 
         move.run.kill()
         old.fill("short", range(3, 10))

@@ -348,6 +348,45 @@ def a_queue_that_is_newer_than_the_script_is_not_left_behind(site: Site) -> None
 
 
 @scenario
+def a_queue_whose_name_is_taken_stays_or_moves_under_another_name(site: Site) -> None:
+    def to_jobs(name: str) -> dict[str, str]:
+        return {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": name}
+
+    site.declare("first", {"jobs": {}})
+    site.declare("second", {"jobs": {}, "retry": to_jobs("jobs"), "mails": {}})
+    for vhost, queue, body in (("first", "jobs", "a"), ("second", "jobs", "b"), ("second", "mails", "m")):
+        site.old.publish(vhost, queue, body)
+    first = site.script("first")
+    into_first = ("--vhost", "first")
+    assert "belongs to the migration" in site.flotilla.cli(*site.command("second", *into_first, "--dry-run"), status=1,
+                                                           env=site.env)
+
+    result = site.flotilla.attempt(*site.command("second", *into_first), env=site.env)
+    assert result.returncode == 1 and "leave out these queues" in result.stderr, result
+    assert site.new.names("queues/first") == ["jobs", "mails"]
+    output = Script(result.stdout, site.env).run("cutover", status=1)
+    assert "jobs (vhost second) stays in RabbitMQ" in output and "retry (vhost second) stays" in output, output
+    assert bodies(site.new.peek("first", "mails", 1)) == "m"
+
+    # The second import remembers the name, and takes the messages in `mails` for its own.
+    for words in (("--rename", "jobs=jobs2"), ()):
+        result = site.flotilla.attempt(*site.command("second", *into_first, *words), env=site.env)
+        assert result.returncode == 0, result.stderr
+    assert site.new.queue("first", "retry")["arguments"].items() >= to_jobs("jobs2").items()
+    assert "has copied jobs as jobs2" in site.flotilla.cli(
+        *site.command("second", *into_first, "--rename", "jobs=jobs3"), status=1, env=site.env)
+    second = Script(result.stdout, site.env)
+    for script in (first, second):
+        script.run("cutover")
+    assert [bodies(site.new.peek("first", queue, 1)) for queue in ("jobs", "jobs2")] == ["a", "b"]
+
+    second.run("rollback")
+    assert bodies(site.old.peek("second", "jobs", 1)) == "b" and bodies(site.new.peek("first", "jobs", 1)) == "a"
+    for script in (first, second):
+        script.run("stop")
+
+
+@scenario
 def a_stream_is_copied_and_returns_from_a_chosen_offset(site: Site) -> None:
     first = {"x-stream-offset": "first"}
     site.declare("streams", {"events": {"x-queue-type": "stream"}})

@@ -123,8 +123,9 @@ def newer_data_is_never_overwritten(flotilla: Flotilla) -> None:
     old.xgroup_create("read", "workers", 0)
     old.set("lease", "first")
     new.xadd("taken", {"v": "another program"}, "1-1")
-    sides.migrate("cutover --stream taken", "Flotilla has the entry 1-1", status=1)
+    sides.migrate("cutover --stream taken", "Flotilla already has records in the Redis stream taken", status=1)
     assert values(new, "taken") == ["another program"]
+    old.delete("taken")
     sides.migrate("cutover --stream forgotten --stream split --stream read --strings lease")
 
     for client, name in ((new, "new"), (old, "old")):

@@ -128,9 +128,8 @@ def migrate_with_mistakes(options: str) -> tuple[Recorder, dict[str, Any]]:
         old.set(key, "ann", ex=7_200)
     new.xadd("early", {"v": "early"})
 
-    move.migrate("run --dry-run")
-    move.migrate("run")
-    move.migrate("cutover --stream early", "--late", status=1)
+    for line in ("run --dry-run", "run", "cutover --stream early"):
+        move.migrate(line, "--late", status=1)
     move.migrate(f"cutover {streams(*plain, *conflicts)} --strings lock:* --late")
     move.migrate("verify")
     make_mistakes(old, new)
