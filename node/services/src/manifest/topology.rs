@@ -2,10 +2,10 @@
 
 use std::cmp::Reverse;
 
-use model::controller::Image;
 use model::controller::topology::{
     AppliesTo, LogKind, Policy, Queue, RESERVED, SUBJECTS_EXCHANGE, Vhost, VhostMetadata,
 };
+use model::controller::{Command, Image};
 use model::exchange::{ArgValue, Args, Destination};
 use node_queues::{
     ArgumentsOf, BindingReport, Declaration, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration,
