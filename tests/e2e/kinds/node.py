@@ -1,6 +1,7 @@
 """A dev cluster of one node, with a real client at each door. Whatever the node refuses raises `Refused`."""
 
 import asyncio
+import itertools
 import json
 import os
 import subprocess
@@ -12,6 +13,7 @@ from collections.abc import Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from pathlib import Path
+from queue import Empty, SimpleQueue
 from typing import Any
 
 import nats
@@ -28,6 +30,8 @@ PORTS = {listener: int(sys.argv[1]) + step for step, listener in enumerate(LISTE
 ADDRESSES = {listener: f"127.0.0.1:{port}" for listener, port in PORTS.items()}
 KAFKA_CONFIG = {"bootstrap.servers": ADDRESSES["kafka"], "log_level": 0, "retry.backoff.ms": 20}
 RETENTION_CHECK_MS = 200
+BODY_PATTERN = r"body\d+"
+BODY_NUMBERS = itertools.count()
 
 LOOP = asyncio.new_event_loop()
 threading.Thread(target=LOOP.run_forever, daemon=True).start()
@@ -35,6 +39,11 @@ threading.Thread(target=LOOP.run_forever, daemon=True).start()
 
 class Refused(Exception):
     pass
+
+
+def new_body() -> str:
+    """Every message has its own body, by which the readers of all protocols recognize it."""
+    return f"body{next(BODY_NUMBERS)}"
 
 
 def wait(call: Coroutine[Any, Any, Any]) -> Any:
@@ -52,7 +61,7 @@ def result(futures: dict[Any, Future[Any]]) -> Any:
 
 def flotilla(*words: str) -> subprocess.CompletedProcess[str]:
     variables = os.environ | {"FLOTILLA_ADMIN": ADDRESSES["admin"], "FLOTILLA_BOOTSTRAP": ADDRESSES["kafka"]}
-    ended = subprocess.run([BINARY, *words], env=variables, input="job\n", capture_output=True, text=True)
+    ended = subprocess.run([BINARY, *words], env=variables, input=f"{new_body()}\n", capture_output=True, text=True)
     assert "Usage:" not in ended.stderr, ended.stderr
     if ended.returncode:
         raise Refused(ended.stderr)
@@ -67,14 +76,22 @@ def http(method: str, path: str, body: object = None) -> Any:
         raise Refused(refusal.read().decode()) from None
 
 
+def new_channel() -> BlockingChannel:
+    """A channel with confirms, on a connection of its own."""
+    opened = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", PORTS["amqp"], heartbeat=0)).channel()
+    opened.confirm_delivery()
+    return opened
+
+
+def disconnect(opened: BlockingChannel) -> None:
+    if opened.connection.is_open:
+        opened.connection.close()
+
+
 @contextmanager
-def channel() -> Iterator[BlockingChannel]:
-    """A channel with confirms, on a connection of its own, since a refusal may close the connection."""
+def amqp_refusals() -> Iterator[None]:
     try:
-        with pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", PORTS["amqp"])) as connection:
-            opened = connection.channel()
-            opened.confirm_delivery()
-            yield opened
+        yield
     except (
         pika.exceptions.ChannelClosedByBroker,
         pika.exceptions.ConnectionClosedByBroker,
@@ -84,6 +101,17 @@ def channel() -> Iterator[BlockingChannel]:
         raise Refused(repr(refusal)) from None
 
 
+@contextmanager
+def channel() -> Iterator[BlockingChannel]:
+    """A new connection, whose consumers and declarations end with the block."""
+    with amqp_refusals():
+        opened = new_channel()
+        try:
+            yield opened
+        finally:
+            disconnect(opened)
+
+
 class Clients:
     def __init__(self) -> None:
         self.admin = AdminClient(KAFKA_CONFIG)
@@ -91,10 +119,27 @@ class Clients:
         self.redis = redis.Redis("127.0.0.1", PORTS["redis"], protocol=2, decode_responses=True)
         self.redis.response_callbacks.clear()
         self.nats = wait(nats.connect(f"nats://{ADDRESSES['nats']}", reconnect_time_wait=0.1))
+        self.idle_channels: SimpleQueue[BlockingChannel] = SimpleQueue()
+
+    @contextmanager
+    def channel(self) -> Iterator[BlockingChannel]:
+        """A channel that later requests use again, which costs less than a new connection. It must not consume."""
+        try:
+            opened = self.idle_channels.get_nowait()
+        except Empty:
+            opened = new_channel()
+        with amqp_refusals():
+            try:
+                yield opened
+            finally:
+                if opened.is_open:
+                    self.idle_channels.put(opened)
+                else:
+                    disconnect(opened)
 
     def produce(self, topic: str) -> None:
         reports = []
-        self.producer.produce(topic, "job", on_delivery=lambda error, _: reports.append(error))
+        self.producer.produce(topic, new_body(), on_delivery=lambda error, _: reports.append(error))
         while not reports:
             self.producer.poll(0.01)
         if reports[0]:

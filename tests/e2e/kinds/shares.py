@@ -218,7 +218,6 @@ def check_stuck_letters() -> None:
 
 def main() -> None:
     with started(WORK / "cluster") as clients:
-        flotilla("cluster", "streams", "on")
         # Their members hold records for as long as a slow machine takes.
         for group in ("workers", "readers"):
             flotilla("group", "alter", group, "--set", "share.record.lock.duration.ms=600000")

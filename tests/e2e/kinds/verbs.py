@@ -1,196 +1,243 @@
-"""Sends the verb of a row to a log. A verb of Redis, NATS, HTTP or the command line is sent as the table writes it."""
+"""Every operation of the four protocols and of an operator: its class of effect, and what it does where it succeeds.
 
-import re
-import warnings
-from collections.abc import Callable
-from contextlib import closing
-from subprocess import CompletedProcess
+`rules.py` computes from these declarations what a verb does to each kind of log. An operation that changes no log by
+itself is exempt instead, and `inventory.py` fails for an operation that is neither declared nor exempt.
+"""
 
-import kafka
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
-from logs import DAY_MS, MESSAGES, Log
-from node import ADDRESSES, KAFKA_CONFIG, TIMEOUT_S, Refused, channel, flotilla, http, result, wait
-from pika.adapters.blocking_connection import BlockingChannel
-from sharing import ACCEPT, Member
-from testbed import WORK
+from dataclasses import dataclass
 
-# confluent-kafka warns of AlterConfigs.
-warnings.simplefilter("ignore", DeprecationWarning)
+import limits
+from limits import QUEUES, READ_ONLY, SEALED, SUBJECTS, is_of_nats, is_stream
+from terms import Actor, Effect, Kind, Limit, Verb
+
+READ, APPEND, CREATE, MANAGE = Effect.READ, Effect.APPEND, Effect.CREATE, Effect.MANAGE
+TAKE_OVER, DECLARE_STREAM, STRING = Effect.TAKE_OVER, Effect.DECLARE_STREAM, Effect.STRING
+SETTLE, TRIM, SHORTEN, DELETE = Effect.SETTLE, Effect.TRIM, Effect.SHORTEN_RETENTION, Effect.DELETE
 
 
-def filled(text: str, log: Log) -> str:
-    """Replaces the table's placeholders."""
-
-    def entry_id(index: int) -> str:
-        return log.clients.command("XRANGE", log.name, "-", "+")[index][0]
-
-    values = {
-        "LOG": lambda: log.name,
-        "WORKERS": lambda: log.consumer,
-        "SUBJECT": lambda: log.subject,
-        "FOLDER": lambda: str(WORK / log.name),
-        "FIRST": lambda: entry_id(0),
-        "LAST": lambda: entry_id(-1),
-    }
-    return re.sub(rf"\b({'|'.join(values)})\b", lambda word: values[word[0]](), text)
+@dataclass(frozen=True)
+class Section:
+    actor: Actor
+    verbs: list[Verb]
+    # Separated by commas. An exempt command or class stands for all verbs below it.
+    exempt: str = ""
 
 
-def delete_offset(log: Log) -> None:
-    with closing(kafka.KafkaAdminClient(bootstrap_servers=ADDRESSES["kafka"])) as admin:
-        try:
-            [code] = admin.delete_group_offsets(log.consumer, [kafka.TopicPartition(log.name, 0)]).values()
-        except kafka.errors.GroupIdNotFoundError as refusal:
-            raise Refused(refusal) from None
-    if code is not kafka.errors.NoError:
-        raise Refused(code.__name__)
+def declaration(text: str, effect: Effect, *own_limits: Limit) -> Verb:
+    """A declaration keeps an existing queue or stream, and creates a separate log if it finds none."""
+    return Verb(text, effect, "kept", own_limits, QUEUES, if_missing="kept")
 
 
-def delete_records(log: Log) -> None:
-    result(log.clients.admin.delete_records([TopicPartition(log.name, 0, 2)], request_timeout=log.leader_timeout_s))
+def policy(target: str, *own_limits: Limit) -> Verb:
+    """The command names the RabbitMQ streams that the policy reaches, and the Redis streams that it spares."""
+
+    def names(kind: Kind) -> bool:
+        return kind.key in ("rabbitmq_stream", "redis_stream")
+
+    text = f"policy set LOG LOG max-age=1s max-length-bytes=1 --apply-to {target}"
+    return Verb(text, SHORTEN, "emptied", (limits.TOPIC_RETENTION, *own_limits), QUEUES, if_missing="kept",
+                is_bulk=True, names=names, acts_for=Actor.RABBITMQ)
 
 
-def alter_configs(log: Log) -> None:
-    result(log.clients.admin.alter_configs([ConfigResource("topic", log.name, set_config={"retention.ms": "1"})]))
+KAFKA = Section(
+    Actor.KAFKA,
+    [
+        Verb("Produce", APPEND, "appended", READ_ONLY),
+        Verb("CreateTopics", CREATE, "kept", (limits.NAME_IN_USE,)),
+        Verb("CreatePartitions", MANAGE, "altered", (limits.ONE_PARTITION,)),
+        Verb("AlterConfigs retention.ms=1", SHORTEN, "emptied, altered", (limits.UNSETTLED_STAY,)),
+        Verb("IncrementalAlterConfigs retention.ms=1", SHORTEN, "emptied, altered", (limits.UNSETTLED_STAY,)),
+        Verb("IncrementalAlterConfigs retention.bytes=1000000", SHORTEN, "altered"),
+        Verb("DeleteRecords", TRIM, "trimmed"),
+        Verb("DeleteTopics", DELETE, "deleted"),
+        Verb("OffsetCommit", MANAGE, "group moved", (limits.NO_GROUP_TO_MOVE,)),
+        Verb("OffsetDelete", MANAGE, "group removed", (limits.NO_GROUP_TO_REMOVE,)),
+        Verb("DeleteGroups", MANAGE, "group removed", (limits.NO_GROUP_TO_REMOVE,)),
+        Verb("AddPartitionsToTxn; Produce; EndTxn", APPEND, "appended", (limits.NO_TRANSACTIONS,)),
+        Verb("AddOffsetsToTxn; TxnOffsetCommit; EndTxn", MANAGE, "group moved", (limits.NO_GROUP_TO_MOVE,)),
+        Verb("AlterShareGroupOffsets; ShareFetch; ShareAcknowledge", READ, "kept"),
+        Verb("AlterShareGroupOffsets; DeleteShareGroupOffsets", MANAGE, "kept"),
+    ],
+    """ShareGroupHeartbeat, ShareGroupDescribe, DescribeShareGroupOffsets,
+    Fetch, ListOffsets, Metadata, OffsetFetch, OffsetForLeaderEpoch, FindCoordinator, ApiVersions, InitProducerId,
+    JoinGroup, SyncGroup, Heartbeat, LeaveGroup, ConsumerGroupHeartbeat, ConsumerGroupDescribe, DescribeGroups,
+    ListGroups, DescribeConfigs, ListConfigResources, DescribeLogDirs, DescribeProducers, DescribeTopicPartitions,
+    DescribeCluster, DescribeQuorum, UpdateFeatures, ElectLeaders, AlterPartitionReassignments,
+    ListPartitionReassignments, SaslHandshake, SaslAuthenticate, DescribeUserScramCredentials,
+    AlterUserScramCredentials, DescribeClientQuotas, AlterClientQuotas, DescribeAcls, CreateAcls, DeleteAcls,
+    DescribeTransactions, ListTransactions, WriteTxnMarkers""",
+)
 
+AMQP = Section(
+    Actor.RABBITMQ,
+    [
+        Verb("basic.publish", APPEND, "appended", READ_ONLY, QUEUES),
+        Verb("basic.publish amq.nats", APPEND, "appended", READ_ONLY, SUBJECTS),
+        Verb("queue.bind amq.direct; basic.publish amq.direct", APPEND, "appended", READ_ONLY, QUEUES),
+        Verb("queue.bind amq.nats", MANAGE, "kept", (limits.SUBJECTS_ARE_CONFIG,), QUEUES),
+        Verb("queue.unbind amq.nats", MANAGE, "kept", (limits.SUBJECTS_ARE_CONFIG,), QUEUES, if_missing="kept"),
+        declaration("queue.declare", TAKE_OVER),
+        declaration("queue.declare stream", DECLARE_STREAM, limits.OTHER_ARGUMENTS),
+        declaration("queue.declare stream x-max-age=1s", TAKE_OVER, limits.OTHER_ARGUMENTS, limits.LIMITS_ARE_FIXED),
+        declaration("queue.declare; basic.consume", TAKE_OVER, limits.SKIPS_BACKLOG),
+        Verb("basic.consume", READ, "kept", (), QUEUES),
+        Verb("basic.consume x-stream-offset", READ, "kept", (limits.NO_OFFSETS,), QUEUES),
+        Verb("basic.ack", SETTLE, "trimmed", (limits.STREAM_KEEPS,), QUEUES),
+        Verb("basic.reject", SETTLE, "trimmed", (limits.STREAM_KEEPS,), QUEUES),
+        Verb("basic.nack", SETTLE, "trimmed", (limits.STREAM_KEEPS,), QUEUES),
+        Verb("basic.get", SETTLE, "trimmed", (limits.ONLY_QUEUES,), QUEUES),
+        Verb("queue.purge", SETTLE, "emptied", (limits.ONLY_QUEUES,), QUEUES),
+        # As in RabbitMQ, deleting a missing queue succeeds.
+        Verb("queue.delete if-unused", DELETE, "deleted", (limits.IN_USE,), QUEUES, if_missing="kept"),
+        Verb("queue.delete if-empty", DELETE, "deleted", (limits.IN_USE,), QUEUES, if_missing="kept"),
+        Verb("queue.delete", DELETE, "deleted", (), QUEUES, if_missing="kept"),
+    ],
+    """connection, channel, access, exchange, confirm, tx,
+    basic.qos, basic.cancel, basic.recover, basic.recover-async, basic.deliver, basic.return, basic.get-empty""",
+)
 
-def transact(log: Log, step: Callable[[Producer], object]) -> None:
-    producer = Producer(KAFKA_CONFIG | {"transactional.id": log.stem})
-    producer.init_transactions(TIMEOUT_S)
-    producer.begin_transaction()
-    try:
-        step(producer)
-        producer.commit_transaction(log.leader_timeout_s)
-    except KafkaException as refusal:
-        raise Refused(refusal) from None
+GROUP_LIMITS = (limits.JETSTREAM_CONSUMER,)
+REDIS = Section(
+    Actor.REDIS,
+    [
+        Verb("XADD LOG * task BODY", APPEND, "appended", READ_ONLY),
+        Verb("XADD LOG 9000000000000-1 task BODY", APPEND, "appended", (*READ_ONLY, limits.IDS_ARE_OFFSETS)),
+        Verb("XSETID LOG 9000000000000-1", APPEND, "kept", (*READ_ONLY, limits.IDS_ARE_OFFSETS)),
+        Verb("XADD LOG MAXLEN 1 * task BODY", TRIM, "trimmed"),
+        Verb("XTRIM LOG MAXLEN 1", TRIM, "trimmed"),
+        Verb("XTRIM LOG MINID LAST", TRIM, "trimmed"),
+        Verb("XDEL LOG SECOND", TRIM, "trimmed"),
+        Verb("XDEL LOG LAST", TRIM, "trimmed"),
+        Verb("XDELEX LOG IDS 1 LAST", TRIM, "trimmed"),
+        # WORKERS has acknowledged nothing.
+        Verb("XDELEX LOG ACKED IDS 2 FIRST LAST", TRIM, "kept"),
+        Verb("XTRIM LOG MAXLEN 1 ACKED", TRIM, "kept"),
+        Verb("XTRIM LOG MAXLEN 1 DELREF", TRIM, "trimmed"),
+        Verb("XACKDEL LOG WORKERS IDS 1 FIRST", TRIM, "trimmed"),
+        Verb("DEL LOG", DELETE, "deleted", on_string="deleted"),
+        Verb("UNLINK LOG", DELETE, "deleted", on_string="deleted"),
+        Verb("FLUSHALL", DELETE, "deleted", on_string="deleted", is_bulk=True),
+        Verb("FLUSHDB", DELETE, "deleted", on_string="deleted", is_bulk=True),
+        Verb("DELEX LOG", DELETE, "deleted", on_string="deleted"),
+        # A condition compares a string's value, so the command may find no string, or refuse the log.
+        Verb("DELEX LOG IFNE a", STRING, "kept | refused", (limits.WRONG_TYPE,), on_string="deleted"),
+        Verb("GETDEL LOG", STRING, "kept", (limits.WRONG_TYPE,), on_string="deleted"),
+        Verb("SET LOG a", STRING, "string set", (limits.WRONG_TYPE,), on_string="altered"),
+        Verb("SETEX LOG 600 a", STRING, "string set", (limits.WRONG_TYPE,), on_string="altered"),
+        Verb("PSETEX LOG 600000 a", STRING, "string set", (limits.WRONG_TYPE,), on_string="altered"),
+        Verb("SETNX LOG a", STRING, "string set", (limits.KEY_EXISTS,), on_string="kept"),
+        Verb("PERSIST LOG", MANAGE, "kept", on_string="altered"),
+        Verb("EXPIRE LOG 0", DELETE, "deleted", on_string="deleted"),
+        Verb("PEXPIRE LOG 1", DELETE, "deleted", on_string="deleted"),
+        Verb("EXPIREAT LOG 9000000000", SHORTEN, "kept", on_string="kept"),
+        Verb("PEXPIREAT LOG 1", DELETE, "deleted", on_string="deleted"),
+        Verb("XGROUP CREATE LOG new 0", MANAGE, "added"),
+        Verb("XGROUP CREATE LOG WORKERS 0", MANAGE, "BUSYGROUP", GROUP_LIMITS),
+        Verb("XGROUP SETID LOG WORKERS $", MANAGE, "moved", GROUP_LIMITS),
+        Verb("XGROUP CREATECONSUMER LOG WORKERS bob", MANAGE, "moved", GROUP_LIMITS),
+        Verb("XGROUP DELCONSUMER LOG WORKERS ann", MANAGE, "moved", GROUP_LIMITS),
+        Verb("XGROUP DESTROY LOG WORKERS", MANAGE, "removed", GROUP_LIMITS),
+        Verb("XREADGROUP GROUP WORKERS bob STREAMS LOG >", READ, "moved", GROUP_LIMITS),
+        Verb("XACK LOG WORKERS FIRST", MANAGE, "moved", GROUP_LIMITS),
+        Verb("XCLAIM LOG WORKERS bob 0 FIRST", MANAGE, "moved", GROUP_LIMITS),
+        Verb("XAUTOCLAIM LOG WORKERS bob 0 0", MANAGE, "moved", GROUP_LIMITS),
+    ],
+    """XLEN, XRANGE, XREVRANGE, XREAD, XINFO, XPENDING, XGROUP HELP, EXISTS, TYPE, SCAN, KEYS, DBSIZE, TTL, PTTL,
+    GET, EXPIRETIME, PEXPIRETIME, MULTI, EXEC, DISCARD, WATCH, UNWATCH, HELLO, AUTH, PING, ECHO, QUIT, RESET, SELECT,
+    CLIENT, INFO, COMMAND, FUNCTION, CONFIG, CLUSTER, READONLY, READWRITE,
+    PUBLISH, SPUBLISH, SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE, UNSUBSCRIBE, PUNSUBSCRIBE, SUNSUBSCRIBE, PUBSUB""",
+)
 
+NATS = Section(
+    Actor.NATS,
+    [
+        Verb("PUB SUBJECT", APPEND, "appended", (SEALED,), SUBJECTS),
+        Verb("HPUB SUBJECT Nats-Rollup:all", TRIM, "trimmed", (limits.NO_ROLLUP,), SUBJECTS),
+        Verb("HPUB SUBJECT Nats-Rollup:sub", TRIM, "trimmed", (limits.NO_ROLLUP,), SUBJECTS),
+        Verb("STREAM.CREATE.LOG", CREATE, "kept", (limits.NAME_IS_FOREIGN, SEALED), if_missing="kept"),
+        Verb("STREAM.UPDATE.LOG max_age=48h", MANAGE, "altered", (SEALED,), SUBJECTS),
+        Verb("STREAM.UPDATE.LOG max_age=1s", SHORTEN, "emptied, altered", (SEALED,)),
+        Verb("STREAM.MSG.DELETE.LOG seq=2", TRIM, "trimmed", (limits.DENY_DELETE,)),
+        Verb("STREAM.MSG.DELETE.LOG seq=3", TRIM, "trimmed", (limits.DENY_DELETE,)),
+        Verb("STREAM.PURGE.LOG", TRIM, "emptied"),
+        Verb("STREAM.PURGE.LOG filter=SUBJECT keep=1", TRIM, "trimmed"),
+        Verb("STREAM.DELETE.LOG", DELETE, "deleted"),
+        Verb("CONSUMER.CREATE.LOG.new", MANAGE, "added"),
+        Verb("CONSUMER.DURABLE.CREATE.LOG.WORKERS", MANAGE, "moved", (limits.REDIS_GROUP,)),
+        Verb("CONSUMER.PAUSE.LOG.WORKERS", MANAGE, "moved", (limits.REDIS_GROUP,)),
+        Verb("CONSUMER.MSG.NEXT.LOG.WORKERS", READ, "moved", (limits.REDIS_GROUP,)),
+        # An acknowledgement gets no response.
+        Verb("$JS.ACK +ACK", MANAGE, "moved", (), SUBJECTS, if_missing="kept"),
+        Verb("CONSUMER.DELETE.LOG.WORKERS", MANAGE, "removed", (limits.REDIS_GROUP,)),
+    ],
+    """INFO, STREAM.INFO, STREAM.NAMES, STREAM.LIST, STREAM.MSG.GET, DIRECT.GET,
+    CONSUMER.INFO, CONSUMER.NAMES, CONSUMER.LIST""",
+)
 
-def commit_in_transaction(log: Log) -> None:
-    with closing(Consumer(KAFKA_CONFIG | {"group.id": log.consumer})) as consumer:
-        group = consumer.consumer_group_metadata()
-    offsets = [TopicPartition(log.name, 0, 2)]
-    transact(log, lambda producer: producer.send_offsets_to_transaction(offsets, group, log.leader_timeout_s))
+MANAGEMENT_API = Section(
+    Actor.RABBITMQ,
+    [
+        declaration("PUT /api/queues/%2F/LOG", TAKE_OVER),
+        declaration("POST /api/definitions", TAKE_OVER, limits.CLASH),
+        Verb("POST /api/queues/%2F/LOG/get", SETTLE, "trimmed", (limits.ONLY_QUEUES,), QUEUES),
+        Verb("DELETE /api/queues/%2F/LOG/contents", SETTLE, "emptied", (limits.ONLY_QUEUES,), QUEUES),
+        Verb("DELETE /api/queues/%2F/LOG", DELETE, "deleted", (), QUEUES),
+    ],
+)
 
+COMMANDS = Section(
+    Actor.OPERATOR,
+    [
+        Verb("backup FOLDER", READ, "kept", if_missing="kept"),
+        Verb("topic ls", READ, "shown", if_missing="hidden", names=is_stream),
+        Verb("topic describe LOG", READ, "shown", names=is_stream),
+        Verb("topic consume LOG -e", READ, "shown"),
+        Verb("queue ls", READ, "shown", (), QUEUES, if_missing="hidden", names=is_stream),
+        Verb("queue describe LOG", READ, "shown", (), QUEUES, names=is_stream),
+        Verb("queue peek LOG", READ, "shown", (), QUEUES),
+        Verb("cursor ls", READ, "shown", if_missing="hidden"),
+        Verb("cursor describe LOG WORKERS", READ, "shown"),
+        Verb("cursor peek LOG WORKERS", READ, "shown"),
+        Verb("topic create LOG", CREATE, "kept", (limits.NAME_IN_USE,)),
+        Verb("topic produce LOG", APPEND, "appended", READ_ONLY),
+        Verb("topic alter LOG --set retention.ms=1", SHORTEN, "emptied, altered", (limits.UNSETTLED_STAY,),
+             names=is_stream),
+        Verb("topic rm LOG", DELETE, "deleted", names=is_stream),
+        declaration("queue declare LOG", TAKE_OVER),
+        Verb("queue bind amq.nats LOG --key LOG.other", MANAGE, "kept", (limits.SUBJECTS_ARE_CONFIG,), QUEUES),
+        Verb("queue unbind amq.nats LOG --key SUBJECT", MANAGE, "kept", (limits.SUBJECTS_ARE_CONFIG,), QUEUES,
+             if_missing="kept"),
+        Verb("queue purge LOG", SETTLE, "emptied", (limits.ONLY_QUEUES,), QUEUES),
+        # The queue has no history yet.
+        Verb("queue trim LOG --force", TRIM, "kept", (limits.ONLY_QUEUES,), QUEUES),
+        Verb("queue seek LOG --to latest", SETTLE, "emptied", (limits.ONLY_QUEUES,), QUEUES),
+        Verb("queue redrive LOG --to spare", SETTLE, "emptied", (limits.ONLY_QUEUES,), QUEUES),
+        Verb("queue delete LOG", DELETE, "deleted", (), QUEUES, names=is_stream),
+        Verb("cursor create LOG new", MANAGE, "added"),
+        Verb("cursor set LOG WORKERS delivery.limit=5", MANAGE, "kept", names=is_of_nats),
+        Verb("cursor seek LOG WORKERS --to latest", MANAGE, "moved", names=is_of_nats),
+        Verb("cursor redrive LOG WORKERS", MANAGE, "kept", names=is_of_nats),
+        Verb("cursor rm LOG WORKERS", MANAGE, "removed", names=is_of_nats),
+        Verb("group reset WORKERS --topic LOG --to latest", MANAGE, "group moved", (limits.NO_GROUP_TO_MOVE,)),
+        Verb("group rm WORKERS", MANAGE, "group removed", (limits.NO_GROUP_TO_REMOVE,)),
+        policy("queues"),
+        policy("streams", limits.POLICY_FOR_STREAMS),
+        policy("all"),
+        Verb("vhost delete /", DELETE, "deleted", (limits.DEFAULT_VHOST,)),
+    ],
+    # tests/e2e/security/manifest.rs checks that `apply` changes only a log of its entry's kind, tests/scenarios/migrate
+    # tests `migrate`, and restores.py has the verbs of `restore`.
+    """dev, init, server, bench, context, check, completion, cluster, node, partition, leader, rebalance, operation,
+    raft, automation, archive, user, acl, tls, login, connection, quota, exchange, vhost ls, vhost add, policy ls,
+    policy delete, topic raise-replicas, consumer ls, group ls, group describe, group configs, group alter,
+    group rebalance, group remove, transaction, apply, export, migrate, restore""",
+)
 
-def share(log: Log, step: Callable[[Member], object]) -> None:
-    with closing(Member(f"{log.stem}-sharers", log.name)) as member:
-        member.start_at(0)
-        step(member)
-
-
-def accept_all(member: Member) -> None:
-    member.beat(0)
-    offsets = member.take()
-    member.acknowledge(ACCEPT, offsets[0], offsets[-1])
-    member.beat(-1)
-
-
-KAFKA: dict[str, Callable[[Log], object]] = {
-    "Produce": lambda log: log.clients.produce(log.name),
-    "CreateTopics": lambda log: result(log.clients.admin.create_topics([NewTopic(log.name, 1)])),
-    "CreatePartitions": lambda log: result(log.clients.admin.create_partitions([NewPartitions(log.name, 2)])),
-    "AlterConfigs retention.ms=1": alter_configs,
-    "IncrementalAlterConfigs retention.ms=1": lambda log: log.set_config("retention.ms", 1),
-    "DeleteRecords": delete_records,
-    "DeleteTopics": lambda log: result(log.clients.admin.delete_topics([log.name])),
-    "OffsetCommit": lambda log: log.commit(2),
-    "OffsetDelete": delete_offset,
-    "DeleteGroups": lambda log: result(log.clients.admin.delete_consumer_groups([log.consumer])),
-    "AddPartitionsToTxn; Produce; EndTxn": lambda log: transact(log, lambda writer: writer.produce(log.name, "job")),
-    "AddOffsetsToTxn; TxnOffsetCommit; EndTxn": commit_in_transaction,
-    "AlterShareGroupOffsets; ShareFetch; ShareAcknowledge": lambda log: share(log, accept_all),
-    "AlterShareGroupOffsets; DeleteShareGroupOffsets": lambda log: share(log, Member.delete_offsets),
-}
-
-
-def consume(amqp: BlockingChannel, log: Log) -> None:
-    amqp.basic_qos(prefetch_count=1)
-    amqp.basic_consume(log.name, lambda *_: None)
-
-
-def receive(amqp: BlockingChannel, log: Log) -> int:
-    """Returns the delivery tag of the first message."""
-    amqp.basic_qos(prefetch_count=1)
-    method, _, _ = next(amqp.consume(log.name, arguments={"x-stream-offset": "first"}, inactivity_timeout=TIMEOUT_S))
-    return method.delivery_tag
-
-
-AMQP: dict[str, Callable[[BlockingChannel, Log], object]] = {
-    "basic.publish": lambda amqp, log: amqp.basic_publish("", log.name, b"job", mandatory=True),
-    "basic.publish amq.nats": lambda amqp, log: amqp.basic_publish("amq.nats", log.subject, b"job", mandatory=True),
-    "basic.publish amq.direct": lambda amqp, log: amqp.basic_publish("amq.direct", log.name, b"job", mandatory=True),
-    "queue.declare": lambda amqp, log: amqp.queue_declare(log.name, durable=True),
-    "queue.declare stream": lambda amqp, log: amqp.queue_declare(
-        log.name, durable=True, arguments={"x-queue-type": "stream"}
-    ),
-    "queue.bind amq.direct": lambda amqp, log: amqp.queue_bind(log.name, "amq.direct", log.name),
-    "queue.bind amq.nats": lambda amqp, log: amqp.queue_bind(log.name, "amq.nats", f"{log.stem}.other"),
-    "queue.unbind amq.nats": lambda amqp, log: amqp.queue_unbind(log.name, "amq.nats", log.subject),
-    "basic.consume": consume,
-    "basic.ack": lambda amqp, log: amqp.basic_ack(receive(amqp, log)),
-    "basic.reject": lambda amqp, log: amqp.basic_reject(receive(amqp, log), requeue=False),
-    "basic.nack": lambda amqp, log: amqp.basic_nack(receive(amqp, log), requeue=False),
-    "basic.get": lambda amqp, log: amqp.basic_get(log.name, auto_ack=True),
-    "queue.purge": lambda amqp, log: amqp.queue_purge(log.name),
-    "queue.delete": lambda amqp, log: amqp.queue_delete(log.name),
-    "queue.delete if-unused": lambda amqp, log: amqp.queue_delete(log.name, if_unused=True),
-    "queue.delete if-empty": lambda amqp, log: amqp.queue_delete(log.name, if_empty=True),
-}
-
-
-def by_amqp(verb: str, log: Log) -> None:
-    with channel() as amqp:
-        for step in verb.split("; "):
-            AMQP[step](amqp, log)
-
-
-def by_redis(verb: str, log: Log) -> None:
-    log.clients.command(*filled(verb, log).split())
-
-
-def consumer(log: Log, name: str) -> dict[str, object]:
-    return {"stream_name": log.name, "config": {"durable_name": name, "ack_policy": "explicit"}}
-
-
-BODIES: dict[str, Callable[[Log], object]] = {
-    "STREAM.CREATE": lambda log: log.config(),
-    "STREAM.UPDATE": lambda log: log.config() | {"max_age": 2 * DAY_MS * 1_000_000},
-    "STREAM.MSG.DELETE": lambda log: {"seq": MESSAGES},
-    "CONSUMER.CREATE": lambda log: consumer(log, "new"),
-    "CONSUMER.DURABLE.CREATE": lambda log: consumer(log, log.consumer),
-    "CONSUMER.PAUSE": lambda log: {"pause_until": "2999-01-01T00:00:00Z"},
-}
-
-
-def by_nats(verb: str, log: Log) -> None:
-    clients = log.clients
-    match verb.split():
-        case ["PUB", "SUBJECT"]:
-            clients.request(log.subject, "job")
-        case ["HPUB", "SUBJECT", header]:
-            clients.request(log.subject, "job", dict([header.split(":")]))
-        case ["$JS.ACK", word]:
-            wait(clients.nats.publish(log.ack_subject, word.encode()))
-            wait(clients.nats.flush())
-        case _:
-            body = next((body(log) for start, body in BODIES.items() if verb.startswith(start)), None)
-            clients.api(filled(verb, log), body)
-
-
-def by_http(verb: str, log: Log) -> None:
-    method, path = filled(verb, log).split()
-    http(method, path, {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"} if method == "POST" else None)
-
-
-def by_command(verb: str, log: Log) -> CompletedProcess[str]:
-    return flotilla(*filled(verb, log).split())
-
-
-SENDERS: dict[str, Callable[[str, Log], object]] = {
-    "Kafka": lambda verb, log: KAFKA[verb](log),
-    "AMQP": by_amqp,
-    "Redis": by_redis,
-    "NATS": by_nats,
-    "Management API": by_http,
-    "Commands": by_command,
+SECTIONS = {
+    "Kafka": KAFKA,
+    "AMQP": AMQP,
+    "Redis": REDIS,
+    "NATS": NATS,
+    "Management API": MANAGEMENT_API,
+    "Commands": COMMANDS,
 }
