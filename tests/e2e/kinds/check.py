@@ -9,7 +9,7 @@ import sys
 import time
 
 from inventory import lacking
-from logs import LOGS
+from logs import LOGS, MarkedTopic
 from node import RETENTION_CHECK_MS, Clients, flotilla, http, started
 from outcomes import MISTAKES, Trial, awaited, each, judge, new_trial, outcome, ready, report
 from readers import check_readers
@@ -29,10 +29,13 @@ DECLARING = (Effect.TAKE_OVER, Effect.DECLARE_STREAM)
 
 
 def is_tried(effect: Effect, kind: Kind) -> bool:
-    """A log with messages gets every verb. An empty topic gets the verbs whose result can depend on its state."""
+    """Every kind gets every verb. The further states of a kind get the verbs whose result can depend on the state."""
     if kind.name == "unused topic":
         return effect in (*DECLARING, Effect.CREATE, Effect.APPEND, Effect.DELETE, Effect.STRING)
-    return effect in DECLARING or kind.messages > 0
+    if not kind.messages:
+        return effect in DECLARING
+    is_further_state = kind.is_marked or kind.is_on_topic or kind.denies_purge
+    return not is_further_state or effect not in (Effect.READ, Effect.MANAGE)
 
 
 def next_trial(verb: Verb, trial: Trial) -> Trial:
@@ -124,7 +127,7 @@ def main() -> None:
             report(mistake)
         flotilla("queue", "declare", "spare")
 
-        restorable = [log_type for log_type in LOGS if log_type.kind.messages]
+        restorable = [log_type for log_type in LOGS if log_type.kind.messages and log_type is not MarkedTopic]
         originals = each(lambda log_type: new_trial(clients, log_type), restorable)
         check_hidden(clients)
         flotilla("backup", str(BACKUP))

@@ -2,7 +2,7 @@
 
 from logs import Log, Topic
 from node import Clients, flotilla, http, started
-from outcomes import NUMBERS, Trial, changes, each, judge, outcome
+from outcomes import NUMBERS, Trial, changes, each, judge, outcome, report
 from strings import check_restore_without_log
 from terms import MESSAGES, Actor, Expectation, Kind
 from testbed import WORK
@@ -57,8 +57,8 @@ def expected_of_one_log(verb: str, kind: Kind) -> Expectation:
 
 
 def expected_of_cluster(verb: str, kind: Kind) -> Expectation:
-    if loses_age_limit(verb, kind):
-        return Expectation("restored, altered", "--keep-expired removes a log's limit of age")
+    if loses_age_limit(verb, kind) or ("--keep-expired" in verb and kind.key == "queue"):
+        return Expectation("restored, altered", "--keep-expired removes the age limit of a log or a queue's history")
     return Expectation("restored", "A cluster returns whole")
 
 
@@ -132,7 +132,8 @@ def restore_clusters(originals: list[Trial]) -> None:
 
 def import_definitions(originals: list[Trial], definitions: object) -> None:
     with started(WORK / "imported") as clients:
-        http("POST", "/api/definitions", definitions)
+        if skipped := http("POST", "/api/definitions", definitions):
+            report(f"{IMPORT}: the import is incomplete: {skipped}")
         each(lambda original: check_copy(IMPORT, clients, original), originals)
         [stem] = (original.log.stem for original in originals if original.log.kind.key == "redis_strings")
         check_restore_without_log(clients, BACKUP, stem)
