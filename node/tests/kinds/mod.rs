@@ -197,7 +197,6 @@ async fn only_the_owner_deletes_or_trims_a_stream() {
         "XDELEX orders IDS 1 1-1",
         "XACKDEL orders crew IDS 1 1-1",
         "XADD orders MAXLEN 0 * item lamp",
-        "XSETID orders 9000000000000-1",
     ] {
         let reply = run(&node, command);
         assert!(reply.contains("belongs to NATS"), "{command}: {reply}");

@@ -44,7 +44,7 @@ OTHER_ARGUMENTS = Limit(
 )
 LIMITS_ARE_FIXED = Limit("A declaration never changes the limits of an existing log", always, "kept | refused")
 CLASH = Limit(
-    "An import names each queue whose name belongs to another protocol's stream",
+    "An operator's tool rejects a queue whose name belongs to another protocol's stream",
     lambda kind: kind.creator is not Actor.RABBITMQ,
 )
 SUBJECTS_ARE_CONFIG = Limit("The subjects of a JetStream stream are part of its configuration", is_of_nats)

@@ -177,7 +177,7 @@ NATS = Section(
 MANAGEMENT_API = Section(
     Actor.RABBITMQ,
     [
-        declaration("PUT /api/queues/%2F/LOG", TAKE_OVER),
+        declaration("PUT /api/queues/%2F/LOG", TAKE_OVER, limits.CLASH),
         declaration("POST /api/definitions", TAKE_OVER, limits.CLASH),
         Verb("POST /api/queues/%2F/LOG/get", SETTLE, "trimmed", (limits.ONLY_QUEUES,), QUEUES),
         Verb("DELETE /api/queues/%2F/LOG/contents", SETTLE, "emptied", (limits.ONLY_QUEUES,), QUEUES),
@@ -203,7 +203,7 @@ COMMANDS = Section(
         Verb("topic alter LOG --set retention.ms=1", SHORTEN, "emptied, altered", (limits.UNSETTLED_STAY,),
              names=is_stream),
         Verb("topic rm LOG", DELETE, "deleted", names=is_stream),
-        declaration("queue declare LOG", TAKE_OVER),
+        declaration("queue declare LOG", TAKE_OVER, limits.CLASH),
         Verb("queue bind amq.nats LOG --key LOG.other", MANAGE, "kept", (limits.SUBJECTS_ARE_CONFIG,), QUEUES),
         Verb("queue unbind amq.nats LOG --key SUBJECT", MANAGE, "kept", (limits.SUBJECTS_ARE_CONFIG,), QUEUES,
              if_missing="kept"),

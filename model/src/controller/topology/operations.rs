@@ -30,11 +30,9 @@ pub enum LogOperation {
     KafkaTrim,
     /// Counting the log as one of Redis's own keys, which SCAN and KEYS list and whose name no string can have.
     RedisKey,
-    /// Appending with Redis's XADD and an explicit id.
-    RedisAppendWithId,
     /// Deleting records with Redis's XTRIM, XDEL, XDELEX, XACKDEL, or XADD with MAXLEN or MINID.
     RedisTrim,
-    /// Setting the log's last id and its counters with Redis's XSETID.
+    /// Choosing message ids with Redis's XSETID, or with XADD and an explicit id.
     RedisSetId,
     /// Deleting the log with Redis's DEL, DELEX or UNLINK.
     RedisDelete,
@@ -82,7 +80,7 @@ impl fmt::Display for Protocol {
 /// What an operation does to a log, as far as the rules tell operations apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Effect {
-    /// A client of this protocol deletes the log, trims it, or changes its limits or counters.
+    /// A client of this protocol deletes the log, trims it, or changes its limits.
     Manage(Protocol),
     /// An operator's tool deletes some of the log's records, at once or by a shorter retention.
     TrimAsOperator,
@@ -101,14 +99,14 @@ impl LogOperation {
         use LogOperation::*;
 
         match self {
-            RedisKey | RedisTrim | RedisSetId | RedisDelete | RedisExpire | RedisFlush => {
+            RedisKey | RedisTrim | RedisDelete | RedisExpire | RedisFlush => {
                 Effect::Manage(Protocol::Redis)
             }
             NatsChange => Effect::Manage(Protocol::Nats),
             KafkaTrim => Effect::TrimAsOperator,
             AmqpDelete | AmqpPolicy => Effect::ManageQueue,
             AmqpDefine | AmqpConsumeAsQueue => Effect::UseAsQueue,
-            RedisAppendWithId => Effect::AppendWithId,
+            RedisSetId => Effect::AppendWithId,
             KafkaTransaction => Effect::AppendInTransaction,
             GovernTopic => Effect::GovernTopic,
             RedisUseConsumer => Effect::UseForeignConsumer,
@@ -235,7 +233,6 @@ impl fmt::Display for KindRejection {
         let why = match (reason, operation) {
             (Reason::OtherOwner(owner), _) => {
                 let action = match operation {
-                    LogOperation::RedisSetId => "change its counters",
                     LogOperation::RedisExpire => "make it expire",
                     _ => "delete or trim it",
                 };

@@ -155,7 +155,7 @@ impl StreamGateway {
         allows_duplicate: bool,
     ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
         if !matches!(entry.id, WantedId::Next | WantedId::NextIf(_)) {
-            self.check_kind(stream, LogOperation::RedisAppendWithId)?;
+            self.check_kind(stream, LogOperation::RedisSetId)?;
         }
         let has_header = |name: &[u8], value: &[u8]| entry.headers.iter().any(|it| it.0 == name && it.1 == Some(value));
         if !is_deletion(entry.key.unwrap_or_default(), entry.value.unwrap_or_default(), has_header) {

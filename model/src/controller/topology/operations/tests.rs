@@ -10,7 +10,7 @@ use crate::stream::StreamLimits;
 
 const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/kinds.md");
 const TABLE_START: &str = "<!-- `REWRITE=1 cargo test -p model the_manual_shows` writes this table. -->\n\n";
-const REDIS_CHANGES: [LogOperation; 6] = [RedisKey, RedisTrim, RedisSetId, RedisDelete, RedisExpire, RedisFlush];
+const REDIS_CHANGES: [LogOperation; 5] = [RedisKey, RedisTrim, RedisDelete, RedisExpire, RedisFlush];
 
 fn log(name: &str, origin: Option<Origin>) -> Queue {
     Queue {
@@ -84,8 +84,8 @@ fn a_seal_or_deny_purge_binds_an_operator() {
 
     assert!(with_option("deny_delete").allows(&stream, KafkaTrim));
     assert!(rejection(&with_option("deny_purge"), &stream, KafkaTrim).contains("has the option deny_purge"));
-    assert!(with_option("deny_purge").allows(&stream, RedisAppendWithId));
-    for operation in [KafkaTrim, RedisAppendWithId] {
+    assert!(with_option("deny_purge").allows(&stream, RedisSetId));
+    for operation in [KafkaTrim, RedisSetId] {
         assert!(rejection(&sealed, &stream, operation).starts_with("JetStream stream 'audit' is sealed"));
     }
     assert!(sealed.allows(&stream, NatsChange));
@@ -125,9 +125,8 @@ fn manual_table() -> String {
         ("AMQP: `queue.delete`", AmqpDelete),
         ("Matched by a RabbitMQ policy", AmqpPolicy),
         ("Redis: listed by `SCAN` and `KEYS`", RedisKey),
-        ("Redis: `XADD` with an explicit ID", RedisAppendWithId),
+        ("Redis: `XSETID`, `XADD` with an explicit ID", RedisSetId),
         ("Redis: `XTRIM`, `XDEL`, `XDELEX`, `XACKDEL`, `XADD` with `MAXLEN` or `MINID`", RedisTrim),
-        ("Redis: `XSETID`", RedisSetId),
         ("Redis: `DEL`, `DELEX`, `UNLINK`", RedisDelete),
         ("Redis: `EXPIRE`", RedisExpire),
         ("Redis: deleted by `FLUSHALL`", RedisFlush),
