@@ -111,11 +111,21 @@ impl Keys {
         let logs = self.queues.streams();
         if logs.may_be_unused_topic(log)
             && logs.confirm_unused(log).await?
+            && !self.gains_by_adoption(caller, log)
             && self.find_string(log.name(), false).await?.is_none()
         {
             logs.adopt(caller, log).await?;
         }
         Ok(())
+    }
+
+    /// Whether an ACL for the streams of `/` would give the caller a permission that it lacks on `topic`. The caller
+    /// must not gain access to the records that Kafka producers write later.
+    fn gains_by_adoption(&self, caller: &Caller, topic: &StreamHandle) -> bool {
+        let key = StringKey(topic.name());
+        [Operation::Read, Operation::Write, Operation::Delete]
+            .into_iter()
+            .any(|operation| self.access.may(caller, operation, &key) && !self.access.may(caller, operation, topic))
     }
 
     /// Resolves and authorizes the key of a command that changes either a stream or a string (DEL, EXPIRE). Returns

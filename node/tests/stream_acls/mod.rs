@@ -2,7 +2,7 @@
 use harness::nats::{Message, Nats};
 use model::controller::security::Operation::{self, Delete, Write};
 use model::controller::security::{ANY, Acl, Asker, Authorization, Grant, Kind, Resource, SecurityChange, USER_TYPE};
-use model::controller::topology::{Arguments, ExchangeSpec, QueueSpec, topic_name};
+use model::controller::topology::{Arguments, ExchangeSpec, LogKind, QueueSpec, topic_name};
 use model::exchange::{Binding, Destination};
 use node::access::{Caller, Principal, Read};
 use node::keys::{NewString, ValueTest};
@@ -10,7 +10,7 @@ use node::queues::TopologyFailure;
 use serde_json::{Value, json};
 
 use crate::kafka::login::{add_user, secure};
-use crate::support::node::{Node, start_with_protocols};
+use crate::support::node::{Node, ask_for, set_cluster_config, start_with_protocols};
 
 const BOB: Asker<'static> = Asker { user: "bob", address: None };
 /// A key of Redis that cannot be the name of its topic.
@@ -217,4 +217,32 @@ async fn an_acl_for_the_streams_of_a_virtual_host_covers_a_string_with_the_name_
     assert!(handles.keys.set_string(&bob, &lock).await.unwrap().is_set);
     assert_eq!(handles.keys.list_strings(&bob, 0).await.unwrap().keys, ["jobs"]);
     assert!(handles.queues.streams().stream_for(&bob, Read, "jobs").is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_gains_no_permission_by_making_an_automatic_topic_a_redis_stream() {
+    let node = start_with_protocols().await;
+    let mut kafka = node.client().await;
+    set_cluster_config(&mut kafka, &[("num.partitions", "1")]).await;
+    kafka.call(9, &ask_for("orders", true)).await;
+    node.led("orders").await;
+    add_user(&node, "bob", None).await;
+    secure(&node, SecurityChange::Authorize(Authorization::Closed)).await;
+
+    let handles = node.handles();
+    let kind_after_adoption = async || {
+        let log = handles.queues.streams().get("orders").unwrap().unwrap();
+        handles.keys.adopt_unused_topic(&bob(&node), &log).await.unwrap();
+        let image = handles.image();
+        image.kind_of(image.topic("orders").unwrap())
+    };
+    secure(&node, SecurityChange::AddAcl(acl(Write, Kind::Topic, "orders"))).await;
+    assert_eq!(kind_after_adoption().await, LogKind::Topic, "Bob may not create the topic");
+
+    secure(&node, SecurityChange::AddAcl(acl(Operation::Create, Kind::Topic, "orders"))).await;
+    secure(&node, SecurityChange::AddStreamsAcl(acl(Delete, Kind::Vhost, "/"))).await;
+    assert_eq!(kind_after_adoption().await, LogKind::Topic, "Bob may delete streams, but not the topic");
+
+    secure(&node, SecurityChange::AddAcl(acl(Delete, Kind::Topic, "orders"))).await;
+    assert_eq!(kind_after_adoption().await, LogKind::RedisStream);
 }

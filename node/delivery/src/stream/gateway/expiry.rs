@@ -50,7 +50,7 @@ impl StreamGateway {
     }
 
     /// Checks that the kind of log allows a TTL on this stream.
-    pub fn check_expirable(&self, stream: &StreamHandle) -> Result<(), StreamError> {
+    fn check_expirable(&self, stream: &StreamHandle) -> Result<(), StreamError> {
         self.check_kind(stream, LogOperation::RedisExpire)
     }
 
