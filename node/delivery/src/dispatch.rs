@@ -97,7 +97,7 @@ impl Routes<'_> {
                 Needs::QueueOrStream => !led.log.queue.is_partition(),
                 Needs::Queue => !led.log.queue.is_partition() && !led.log.queue.is_stream(),
             };
-            match led.filter(fits) {
+            match led.filter(|led| fits(led) && !led.log.is_taken_over()) {
                 Some(led) => serve(led, from, request).map(Ok).boxed(),
                 None => ready(Ok(Err(CallError::NotHere))).boxed(),
             }

@@ -149,6 +149,12 @@ impl ServedLog {
         self.open.load(Ordering::Acquire) && self.local.role().leads
     }
 
+    /// Returns whether these loops serve a plain partition whose topic has become a queue or a stream. The partition's
+    /// actor is about to replace them.
+    pub(crate) fn is_taken_over(&self) -> bool {
+        self.queue.is_partition() && self.context.image.borrow().queue_of_topic(self.queue.topic).is_some()
+    }
+
     /// Returns whether a majority confirms that this node still leads the log. The check writes no entry, and does not
     /// wake a sleeping Raft group.
     pub(crate) async fn is_confirmed(&self) -> bool {

@@ -3,7 +3,7 @@ use model::controller::topology::{Arguments, LogKind};
 
 use crate::queues::declare;
 use crate::support::node::{Node, ask_for, batch, produce, produced, set_cluster_config, start_with_protocols};
-use crate::unsent::redis::run;
+use crate::unsent::redis::{self, run, send};
 
 /// The lines of the replies to `commands`, separated by spaces.
 fn replies(node: &Node, commands: &str) -> String {
@@ -81,4 +81,28 @@ async fn only_an_automatic_topic_without_records_becomes_a_redis_stream() {
     let response = kafka.call(9, &produce("added", 0, batch(&["a"]))).await;
     assert_eq!((produced(&response).error_code, produced(&response).base_offset), (0, 2));
     assert_eq!(replies(&node, "XLEN added;TYPE added;DEL added"), ":3 +stream :1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_first_entries_all_get_the_ids_of_a_stream() {
+    const WRITERS: usize = 6;
+    let node = start_with_protocols().await;
+    let mut kafka = node.client().await;
+    set_cluster_config(&mut kafka, &[("num.partitions", "1")]).await;
+
+    for name in ["first", "second", "third", "fourth"] {
+        kafka.call(9, &ask_for(name, true)).await;
+        node.led(name).await;
+        assert_eq!(replies(&node, &format!("XGROUP CREATE {name} crew $")), "+OK");
+
+        // A plain topic rejects these ids.
+        let writers: Vec<_> = (0..WRITERS).map(|_| send(&node, &format!("XADD {name} 7-* a 1;QUIT"))).collect();
+        let mut ids: Vec<_> = writers.into_iter().map(redis::replies).collect();
+        ids.sort_unstable();
+        let expected: Vec<_> = (0..WRITERS).map(|sequence| format!("$3\r\n7-{sequence}\r\n+OK\r\n")).collect();
+        assert_eq!(ids, expected);
+
+        let read = replies(&node, &format!("XREADGROUP GROUP crew ann STREAMS {name} >"));
+        assert_eq!(read.matches(" 7-").count(), WRITERS, "the topic's group reads the stream: {read}");
+    }
 }

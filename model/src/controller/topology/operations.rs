@@ -286,7 +286,7 @@ impl Image {
     }
 
     /// Checks that a Kafka transaction may write to a topic, which is forbidden if the topic was created to store a
-    /// stream. The result never changes, because such a topic is also deleted with its stream.
+    /// stream, or has become a Redis stream. A transaction that has already written to the topic can still end.
     ///
     /// # Errors
     /// The topic was created for a stream.

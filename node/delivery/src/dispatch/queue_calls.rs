@@ -7,6 +7,7 @@ use std::slice;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::NodeId;
+use model::stream::WantedId;
 use node_base::router::AppendChain;
 use node_peer::rpc::log_requests::queues::{
     AppendDeadLetters, CountQueue, GetMessage, PeekQueue, Publish, PurgeQueue, SeekQueue, Settle, SyncConsumers,
@@ -62,9 +63,12 @@ fn needs_queue<R>(_request: &R) -> Needs {
     Needs::Queue
 }
 
-/// A plain topic partition accepts only the records that ask for a stream id.
+/// A plain topic partition accepts only the records that ask for the next stream id. A gateway sends an explicit id
+/// only to a stream, so such a record waits until the leader too knows that the topic has become a stream.
 fn needs_of_publish(request: &Publish) -> Needs {
-    if request.messages.iter().any(|message| message.id.is_some()) { Needs::AnyLog } else { Needs::QueueOrStream }
+    let mut ids = request.messages.iter().filter_map(|message| message.id).peekable();
+    let wants_next_ids = ids.peek().is_some() && ids.all(|id| matches!(id, WantedId::Next | WantedId::NextIf(_)));
+    if wants_next_ids { Needs::AnyLog } else { Needs::QueueOrStream }
 }
 
 /// A plain topic partition accepts only the dead letters of named cursors.

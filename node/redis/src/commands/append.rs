@@ -212,12 +212,20 @@ pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
                 Box::pin(client.keys().adopt_unused_topic(&client.caller(), &topic)).await?;
                 has_tried_adoption = true;
             }
-            Some(stream) => match add.begin(client, &stream, &mut None)?.await {
-                Err(Failure::NoKey) => {
-                    client.delivery().queues().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;
+            Some(stream) => {
+                let logs = client.queues().streams();
+                let added = match add.begin(client, &stream, &mut None) {
+                    // Another client has made the topic a stream since the lookup.
+                    Err(_) if stream.queue().is_partition() && logs.redis_stream(add.key).is_some() => continue,
+                    begun => begun?,
+                };
+                match added.await {
+                    Err(Failure::NoKey) => {
+                        client.delivery().queues().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;
+                    }
+                    added => return added,
                 }
-                added => return added,
-            },
+            }
         }
     }
     Err(deleted_again())

@@ -29,6 +29,8 @@ impl StreamLogs {
             return Ok(true);
         }
 
+        // The records may be the first entries of a stream that another node has just made of the topic.
+        let _or_it_counts_as_a_topic = self.cluster.check_image_now().await;
         let image = self.cluster.image();
         let mut used = self.used_topics.lock();
         used.retain(|id| image.topic_by_id(*id).is_some());
