@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 pub use budget::AppendBudget;
 pub use chain::{AppendChain, ChainGuard};
-pub use inbox::{AppendJob, Committed, Inbox, Refused, WakeReason};
+pub use inbox::{Admitter, AppendJob, Committed, Inbox, Refused, WakeReason};
 pub use leads::{Leads, Led, ReportedQuorum};
 pub use liveness::{Liveness, PeerState};
 pub use partition::{LocalPartition, Role};

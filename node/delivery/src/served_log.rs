@@ -23,7 +23,7 @@ use model::cursor::ackset::{AckSet, CursorId};
 use model::partition::{Extent, PartitionMachine};
 use model::planted::{self, Bug};
 use model::stream::{Command, Cursor, Reply, mirror};
-use node_base::router::LocalPartition;
+use node_base::router::{Admitter, LocalPartition};
 use node_peer::rpc::streams::{CallError, ReadWatermark};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
@@ -51,6 +51,8 @@ pub(crate) struct ServedLog {
     pub(crate) queue: Arc<Queue>,
     rules: watch::Sender<Arc<Arguments>>,
     pub(crate) local: Arc<LocalPartition>,
+    /// Gives access to the batches that the inbox holds, until the replica is served anew.
+    pub(crate) admitter: Admitter,
     /// Set while this node leads the log and has finished preparing it for appends and other requests.
     pub(crate) open: AtomicBool,
     /// The sources and targets of dead letters that are missing from the metadata image, each with the time at which it
@@ -75,11 +77,13 @@ impl ServedLog {
         local: Arc<LocalPartition>,
     ) -> (Arc<Self>, mpsc::Receiver<QueueCommand>) {
         let (queue_loop, taken) = QueueHandle::new();
+        let admitter = local.inbox().replace_admitter();
         let log = Self {
             context,
             queue,
             rules: watch::Sender::default(),
             local,
+            admitter,
             open: AtomicBool::new(false),
             missing: Mutex::default(),
             full_windows: FullWindows::default(),
@@ -120,7 +124,7 @@ impl ServedLog {
             differ
         });
         if restricts_producers(&self.rules()) {
-            self.local.inbox().hold_produced();
+            self.local.inbox().hold_for(&self.admitter);
         }
     }
 

@@ -3,8 +3,10 @@
 //! the threshold that it has set, or a marker arrives.
 //!
 //! While the partition is a queue with a TTL or a limit that rejects publishes, producers' jobs are *held* in a second
-//! list. The queue's leader takes them from there in order, and pushes those that it admits.
+//! list. The queue's leader takes them from there in order, and pushes those that it admits. It needs the current
+//! [`Admitter`] for that, because an aborted task may still run beside its successor.
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use model::NodeId;
@@ -78,10 +80,20 @@ pub enum WakeReason {
 /// Wakes the actor.
 type Signal = Box<dyn Fn(WakeReason) + Send + Sync>;
 
+/// The right to take an inbox's held jobs and to end the hold. Each admitter has its own signal, so a replaced one
+/// cannot consume a wake-up of its successor.
+pub struct Admitter(Arc<Notify>);
+
+impl Admitter {
+    /// Waits until a job may be held. Jobs that were held before this admitter was created do not end the wait.
+    pub async fn until_held(&self) {
+        self.0.notified().await;
+    }
+}
+
 #[derive(Default)]
 pub struct Inbox {
     inner: Mutex<Inner>,
-    has_held: Notify,
 }
 
 #[derive(Default)]
@@ -97,6 +109,8 @@ struct Inner {
     /// Whether producers' jobs go to `held`, which is empty otherwise.
     is_holding: bool,
     held: VecDeque<AppendJob>,
+    /// The signal of the current admitter, which also identifies that admitter.
+    admitter: Option<Arc<Notify>>,
 }
 
 impl Inbox {
@@ -110,36 +124,54 @@ impl Inbox {
         let mut inner = self.inner.lock();
         if inner.is_holding {
             inner.held.push_back(job);
-            self.has_held.notify_one();
+            if let Some(admitter) = &inner.admitter {
+                admitter.notify_one();
+            }
         } else {
             inner.push(job);
         }
     }
 
-    /// Holds the producers' jobs from this call on.
+    /// Holds the producers' jobs until [`Self::release_held`], or until a later admitter ends the hold.
     pub fn hold_produced(&self) {
-        self.inner.lock().is_holding = true;
+        let mut inner = self.inner.lock();
+        inner.is_holding = true;
+        inner.admitter = None;
     }
 
-    /// Waits until a job may be held.
-    pub async fn until_held(&self) {
-        self.has_held.notified().await;
+    /// Returns a new admitter, which inherits the hold and the held jobs. Earlier admitters lose their effect.
+    pub fn replace_admitter(&self) -> Admitter {
+        let signal = Arc::new(Notify::new());
+        self.inner.lock().admitter = Some(signal.clone());
+        Admitter(signal)
+    }
+
+    /// Holds the producers' jobs for `admitter`, unless it has been replaced.
+    pub fn hold_for(&self, admitter: &Admitter) {
+        let mut inner = self.inner.lock();
+        if inner.is_current(admitter) {
+            inner.is_holding = true;
+        }
     }
 
     /// Takes the held jobs. If there are none, stops holding unless `must_hold` returns true. The caller has then dealt
-    /// with all earlier jobs, so no later job overtakes them.
-    pub fn take_held(&self, must_hold: impl FnOnce() -> bool) -> VecDeque<AppendJob> {
+    /// with all earlier jobs, so no later job overtakes them. A replaced admitter gets nothing and changes nothing.
+    pub fn take_held(&self, admitter: &Admitter, must_hold: impl FnOnce() -> bool) -> VecDeque<AppendJob> {
         let mut inner = self.inner.lock();
+        if !inner.is_current(admitter) {
+            return VecDeque::new();
+        }
         if inner.held.is_empty() && !must_hold() {
             inner.is_holding = false;
         }
         std::mem::take(&mut inner.held)
     }
 
-    /// Stops holding, and queues the held jobs as they are.
+    /// Stops holding, and queues the held jobs as they are. The current admitter loses its effect.
     pub fn release_held(&self) {
         let mut inner = self.inner.lock();
         inner.is_holding = false;
+        inner.admitter = None;
         for job in std::mem::take(&mut inner.held) {
             inner.push(job);
         }
@@ -210,6 +242,10 @@ impl Inbox {
 }
 
 impl Inner {
+    fn is_current(&self, admitter: &Admitter) -> bool {
+        self.admitter.as_ref().is_some_and(|current| Arc::ptr_eq(current, &admitter.0))
+    }
+
     fn push(&mut self, job: AppendJob) {
         let before = self.bytes;
         let is_marker = job.is_marker();
@@ -234,8 +270,9 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::pin::pin;
     use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::{Context, Waker};
 
     use model::transaction::{End, Outcome};
 
@@ -259,8 +296,9 @@ mod tests {
     #[test]
     fn a_producers_job_never_overtakes_a_held_one() {
         let inbox = Inbox::default();
-        let take_held = || Vec::from_iter(inbox.take_held(|| false).iter().map(|job| job.bytes));
-        inbox.hold_produced();
+        let admitter = inbox.replace_admitter();
+        let take_held = || Vec::from_iter(inbox.take_held(&admitter, || false).iter().map(|job| job.bytes));
+        inbox.hold_for(&admitter);
         inbox.push_produced(job(1));
         assert_eq!(take_held(), [1]);
         inbox.push_produced(job(2));
@@ -274,6 +312,49 @@ mod tests {
         inbox.release_held();
         inbox.push_produced(job(6));
         assert_eq!(Vec::from_iter(inbox.drain().iter().map(|job| job.bytes)), [3, 5, 4, 6]);
+    }
+
+    #[test]
+    fn a_replaced_admitter_neither_ends_the_hold_nor_takes_its_jobs_or_wake_ups() {
+        let is_woken = |admitter: &Admitter| {
+            let waiting = pin!(admitter.until_held());
+            waiting.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        };
+        let inbox = Inbox::default();
+        let old = inbox.replace_admitter();
+        let new = inbox.replace_admitter();
+        inbox.hold_for(&new);
+        assert!(inbox.take_held(&old, || false).is_empty());
+
+        inbox.push_produced(job(1));
+        assert!(inbox.is_empty(), "the job has bypassed the queue's rules");
+        assert_eq!([&old, &new].map(is_woken), [false, true]);
+        assert_eq!([&old, &new].map(|admitter| inbox.take_held(admitter, || true).len()), [0, 1]);
+
+        // A restarted actor holds the jobs before it has an admitter of its own.
+        inbox.hold_produced();
+        assert!(inbox.take_held(&new, || false).is_empty());
+        inbox.push_produced(job(2));
+        assert!(inbox.is_empty());
+    }
+
+    #[test]
+    fn no_hold_outlasts_the_queue() {
+        let inbox = Inbox::default();
+        let queue = inbox.replace_admitter();
+        inbox.hold_for(&queue);
+        inbox.push_produced(job(1));
+
+        let topic = inbox.replace_admitter();
+        assert_eq!([(); 2].map(|()| inbox.take_held(&topic, || false).len()), [1, 0]);
+        inbox.hold_for(&queue);
+        inbox.push_produced(job(2));
+        assert_eq!(inbox.bytes(), 2);
+
+        inbox.release_held();
+        inbox.hold_for(&topic);
+        inbox.push_produced(job(3));
+        assert_eq!(inbox.bytes(), 5);
     }
 
     #[test]

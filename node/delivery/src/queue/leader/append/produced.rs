@@ -36,11 +36,11 @@ pub(crate) async fn admit(log: &ServedLog) {
     let inbox = log.local.inbox();
     let mut rules = log.watch_rules();
     loop {
-        let jobs = inbox.take_held(|| restricts_producers(&log.rules()));
+        let jobs = inbox.take_held(&log.admitter, || restricts_producers(&log.rules()));
         if jobs.is_empty() {
             tokio::select! {
                 biased;
-                () = inbox.until_held() => {}
+                () = log.admitter.until_held() => {}
                 _the_log_has_the_sender = rules.changed() => {}
             }
         } else {
@@ -96,7 +96,7 @@ impl Waiting<'_> {
     fn reject_all(&mut self) {
         let role = self.log.local.role();
         let refused = if role.leads { Refused::Busy } else { Refused::NotLeader(None) };
-        self.jobs.extend(self.log.local.inbox().take_held(|| true));
+        self.jobs.extend(self.log.local.inbox().take_held(&self.log.admitter, || true));
         for job in self.jobs.drain(..) {
             let _gone = job.reply.send(Err(refused.clone()));
         }
