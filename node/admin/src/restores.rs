@@ -1,4 +1,4 @@
-//! The steps by which `flotilla restore --topic` brings back a queue, a Redis stream, a JetStream stream or a bucket.
+//! The steps by which `flotilla restore --topic` brings back a queue, a stream or a bucket.
 
 use axum::extract::State;
 use axum::http::StatusCode;

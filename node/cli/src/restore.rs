@@ -35,7 +35,7 @@ pub struct Options {
     /// Directory in which to create the data directories node-1, node-2 and so on
     #[arg(required_unless_present_any = ["dry_run", "topic"])]
     into: Option<PathBuf>,
-    /// Restore only this topic, queue, Redis stream, JetStream stream or bucket, by creating it in the running cluster.
+    /// Restore only this topic, queue, stream or bucket, by creating it in the running cluster.
     /// Use redis:strings to restore all Redis strings
     #[arg(long, value_name = "NAME", conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
     pub topic: Option<String>,

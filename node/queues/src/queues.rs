@@ -73,7 +73,8 @@ pub use node_peer::rpc::tools::{MessageView, QueueCursorView, StateCounts, Stret
 pub use purge_and_seek::{NotSought, QueueChange};
 pub use redrive::Redriven;
 pub use restore::{
-    NotRestored, QueueRestorePlan, QueueRestoreRequest, RestorePlan, RestoreRequest, RestoredMessage, StreamRestore,
+    NotRestored, QueueRestorePlan, QueueRestoreRequest, RestorePlan, RestoreRequest, RestoredMessage, RestoredStream,
+    StreamRestore,
 };
 pub use streams::{KeyError, StreamLogs};
 pub use topology::{

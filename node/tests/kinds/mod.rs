@@ -9,7 +9,7 @@ use model::stream::Outline;
 use node::access::Caller;
 use node::cluster::Policies;
 use node::config::Extras;
-use node::queues::{Declaration, RestoreRequest, StreamDeclaration};
+use node::queues::{Declaration, RestoreRequest, RestoredStream, StreamDeclaration};
 use serde_json::json;
 use wire::amqp::method::{Method, basic, queue};
 use wire::amqp::{Table, Value};
@@ -271,7 +271,7 @@ async fn a_restore_gives_a_protected_stream_the_retention_of_its_backup() {
         let copy = format!("{name}-copy");
         let request = RestoreRequest {
             cluster_id: handles.image().cluster_id.clone(),
-            stream: StreamDeclaration { name: copy.clone(), ..declaration },
+            stream: RestoredStream::RedisOrNats(StreamDeclaration { name: copy.clone(), ..declaration }),
             outline: Outline { start: 0, next: 1, max_timestamp: 1, max_timestamp_offset: 0 },
             retention: BTreeMap::from([("retention.ms".to_owned(), "3600000".to_owned())]),
             dry_run: false,

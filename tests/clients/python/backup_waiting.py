@@ -4,6 +4,7 @@
 `backup_waiting.py mix QUEUE` acknowledges the queue's second message, and adds one with a delay, one with a TTL and one with a priority.
 `backup_waiting.py publish QUEUE` publishes one message.
 `backup_waiting.py drain QUEUE` takes all ready messages, and prints their bodies.
+`backup_waiting.py trim TOPIC OFFSET` deletes the records below OFFSET.
 """
 
 import os
@@ -11,7 +12,8 @@ import sys
 import time
 
 import pika
-from confluent_kafka import Producer
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 from pika.adapters.blocking_connection import BlockingChannel
 
 DAY_MS = 86_400_000
@@ -60,5 +62,11 @@ def drain(queue: str) -> None:
     channel.connection.close()
 
 
+def trim(topic: str, offset: str) -> None:
+    admin = AdminClient({"bootstrap.servers": os.environ["FLOTILLA_BOOTSTRAP"]})
+    for deleted in admin.delete_records([TopicPartition(topic, 0, int(offset))]).values():
+        deleted.result(60)
+
+
 if __name__ == "__main__":
-    {"age": age, "mix": mix, "publish": publish, "drain": drain}[sys.argv[1]](*sys.argv[2:])
+    {"age": age, "mix": mix, "publish": publish, "drain": drain, "trim": trim}[sys.argv[1]](*sys.argv[2:])

@@ -4,6 +4,7 @@
 //! `queue` and `stream` restore the other kinds of log.
 
 mod admin;
+mod bindings;
 mod positions;
 mod queue;
 mod records;
@@ -22,7 +23,7 @@ use node_archive::backup::{BackupDirectory, ExpiredRecords, LeftOut, Manifest, f
 use node_base::message::{Content, PROPERTIES};
 use node_base::retry::Retry;
 use node_client::{COMMAND_TIMEOUT, Client, ConfigChange, Error, Producer};
-use node_queues::StreamDeclaration;
+use node_queues::RestoredStream;
 use node_tools::{client_of, output, terminal};
 use serde_json::json;
 use wire::compression::Compression;
@@ -91,13 +92,13 @@ pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
         if options.as_topic {
             // The topic's readers would see every key.
             ensure!(old.kind() != LogKind::RedisStrings, "Redis strings cannot be restored as a topic");
-        } else if let Some(declaration) = StreamDeclaration::of(&saved.image, old) {
-            if Box::pin(stream::run(options, &saved, declaration)).await? {
+        } else if let Some(declaration) = RestoredStream::of(&saved.image, old) {
+            if Box::pin(stream::run(options, &saved, old, &declaration)).await? {
                 return Ok(ExitCode::SUCCESS);
             }
         } else if old.is_stream() {
             output::warn(format!(
-                "RabbitMQ stream {} is restored as a plain topic: declare the stream again",
+                "RabbitMQ stream {} was declared on a topic, and only that topic is restored: declare the stream again",
                 old.name
             ));
         } else if old.made_topic {
@@ -156,11 +157,6 @@ impl Saved {
         let Some(topic) = find_topic(&image, name, vhost)?.cloned() else {
             bail!("the backup has no topic {name}; its manifest.json lists all partitions");
         };
-        ensure!(
-            topic.name == name || image.kind_of(&topic) != LogKind::RabbitStream,
-            "the backup has no topic {name}; the stream of that name is in topic {}",
-            topic.name
-        );
         ensure!(!topic.is_internal(), "topic {name} is internal, and can be restored only with the whole cluster");
 
         let saved = Self { directory, manifest, image, topic };

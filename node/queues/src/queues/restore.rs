@@ -1,5 +1,5 @@
-//! Restores a Redis stream, a JetStream stream or a NATS key-value bucket from a backup, for `flotilla restore` (ADR
-//! 018).
+//! Restores a RabbitMQ, Redis or JetStream stream, or a NATS key-value bucket, from a backup, for `flotilla restore`
+//! (ADR 018).
 //!
 //! Producing the records to a topic is not enough for these streams: clients also depend on their offsets, entry ids
 //! and other replicated state. [`StreamRestore::begin`] therefore creates a new stream, and puts its log into a loading
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::controller::security::Resource;
-use model::controller::topology::{PutStream, Queue, TopologyChange, check_retention, topic_name};
+use model::controller::topology::{LogKind, PutStream, Queue, TopologyChange, check_retention, topic_name};
 use model::controller::{Command, ConfigOp, ConfigResource, Image, IncrementalAlterConfigs, IncrementalChange, OpKind};
 use model::named::Named;
 use model::stream::Outline;
@@ -29,14 +29,61 @@ use node_delivery::{Delivery, LoadStep, StreamError, StreamHandle};
 use serde::{Deserialize, Serialize};
 
 pub use self::queue::{QueueRestorePlan, QueueRestoreRequest, RestoredMessage};
-use super::{Declaration, Draft, PublishError, QueueTopology, StreamDeclaration, StreamLogs, TopologyFailure};
+use super::{
+    Declaration, Draft, PublishError, QueueDeclaration, QueueTopology, StreamDeclaration, StreamLogs, TopologyFailure,
+};
+
+/// The definition of a stream to restore. A node that does not know the first variant rejects it, and so never creates
+/// a Redis stream in its place.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoredStream {
+    Rabbitmq(QueueDeclaration),
+    #[serde(untagged)]
+    RedisOrNats(StreamDeclaration),
+}
+
+impl RestoredStream {
+    /// Returns `None` for a queue, and for a RabbitMQ stream that was declared on an existing topic.
+    pub fn of(image: &Image, log: &Queue) -> Option<Self> {
+        if log.kind() == LogKind::RabbitStream {
+            return log.made_topic.then(|| Self::Rabbitmq(QueueDeclaration::of(log)));
+        }
+        StreamDeclaration::of(image, log).map(Self::RedisOrNats)
+    }
+
+    pub fn vhost(&self) -> &str {
+        match self {
+            Self::Rabbitmq(stream) => &stream.vhost,
+            Self::RedisOrNats(stream) => &stream.vhost,
+        }
+    }
+
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Rabbitmq(stream) => &stream.name,
+            Self::RedisOrNats(stream) => &stream.name,
+        }
+    }
+
+    pub fn kind(&self) -> LogKind {
+        match self {
+            Self::Rabbitmq(_) => LogKind::RabbitStream,
+            Self::RedisOrNats(stream) => stream.kind(),
+        }
+    }
+
+    pub fn is_strings(&self) -> bool {
+        self.kind() == LogKind::RedisStrings
+    }
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestoreRequest {
     /// The id of the cluster that `flotilla restore` has reached over the Kafka protocol. The restore fails if this
     /// node belongs to a different cluster.
     pub cluster_id: String,
-    pub stream: StreamDeclaration,
+    pub stream: RestoredStream,
     pub outline: Outline,
     /// The configs that decide what the stream's topic deletes. A stream that is sealed or has `deny_purge` accepts a
     /// shorter retention in no later request.
@@ -57,7 +104,7 @@ pub struct RestorePlan {
     pub unbound: BTreeMap<String, String>,
     /// The age at which the restored stream's limits or its policy delete messages.
     pub max_age_ms: Option<i64>,
-    /// The size beyond which the restored stream's policy deletes messages.
+    /// The size beyond which the restored stream's arguments or its policy delete messages.
     #[serde(default)]
     pub max_bytes: Option<u64>,
 }
@@ -87,8 +134,8 @@ pub enum NotRestored {
     Malformed,
 }
 
-/// Recreates a Redis stream, a JetStream stream or a NATS key-value bucket from a backup, with its original offsets and
-/// entry ids, or a queue with its waiting messages.
+/// Recreates a stream or a NATS key-value bucket from a backup, with its original offsets and entry ids, or a queue
+/// with its waiting messages.
 #[derive(Clone)]
 pub struct StreamRestore {
     cluster: Cluster,
@@ -105,8 +152,8 @@ impl StreamRestore {
     /// Validates a request to restore a stream from a backup and, unless it is a dry run, creates the empty stream. The
     /// stream rejects publishers until the whole backup has been loaded.
     pub async fn begin(&self, caller: &Caller, request: RestoreRequest) -> Result<RestorePlan, NotRestored> {
-        let RestoreRequest { cluster_id, mut stream, outline, retention, dry_run } = request;
-        let (vhost, name) = (stream.vhost.clone(), stream.name.clone());
+        let RestoreRequest { cluster_id, stream, outline, retention, dry_run } = request;
+        let (vhost, name, kind) = (stream.vhost().to_owned(), stream.name().to_owned(), stream.kind());
         let topic = topic_name(&vhost, &name);
         self.cluster.access().authorize(caller, Write, Resource::topic(&topic))?;
 
@@ -120,13 +167,22 @@ impl StreamRestore {
         }
         self.check_free(&vhost, &name)?;
 
-        plan.unbound = give_up_subjects(&mut stream, draft.image());
-        let command = draft.declare(Declaration::Stream(stream)).map_err(TopologyFailure::Refused)?;
+        let declaration = match stream {
+            RestoredStream::Rabbitmq(stream) => Declaration::Queue(stream),
+            RestoredStream::RedisOrNats(mut stream) => {
+                plan.unbound = give_up_subjects(&mut stream, draft.image());
+                Declaration::Stream(stream)
+            }
+        };
+        let command = draft.declare(declaration).map_err(TopologyFailure::Refused)?;
         let command = command.ok_or_else(|| NotRestored::Taken(name.clone()))?;
         self.topology.authorize_drafted(caller, &command)?;
 
         let image = draft.image();
         let drafted = image.topology.vhost(&vhost).and_then(|known| known.queue(&name));
+        if drafted.is_some_and(|drafted| !drafted.is_stream()) {
+            return Err(NotRestored::Unsuited(format!("the declaration would create a queue, not a {kind}")));
+        }
         let topic = drafted.and_then(|queue| image.topic_by_id(queue.topic)).ok_or(StreamError::Deleted)?;
         let limits = Policies::default().retention(image, topic, None);
         plan.topic.clone_from(&topic.name);

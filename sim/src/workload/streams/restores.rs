@@ -15,7 +15,7 @@ use model::stream::{self, Change, Command, Id, Outline, Position, Rules, Start, 
 use model::{At, Out};
 use node_cluster::access::Caller;
 use node_delivery::LoadStep;
-use node_queues::{RestoreRequest, StreamDeclaration};
+use node_queues::{RestoreRequest, RestoredStream, StreamDeclaration};
 use node_services::handles::NodeHandles;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -136,7 +136,7 @@ fn position(copy: &PartitionMachine, offset: i64) -> Position {
 async fn begin(handles: NodeHandles, name: String, outline: Outline, has_subjects: bool) -> bool {
     let limits = StreamLimits { window_ms: TIME_MS, ..StreamLimits::default() };
     let rules = has_subjects.then(|| SubjectStream { subjects: vec![name.clone()], limits, note: String::new() });
-    let stream = StreamDeclaration { vhost: DEFAULT_VHOST.to_owned(), name, rules };
+    let stream = RestoredStream::RedisOrNats(StreamDeclaration { vhost: DEFAULT_VHOST.to_owned(), name, rules });
     let cluster_id = handles.image().cluster_id.clone();
     let request = RestoreRequest { cluster_id, stream, outline, retention: Default::default(), dry_run: false };
     handles.queues.restore().begin(&Caller::owner(), request).await.is_ok()

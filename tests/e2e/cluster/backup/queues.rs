@@ -1,4 +1,5 @@
-//! A queue returns with its waiting messages, and no restore hands data to a limit unless the operator agrees.
+//! A queue returns with its waiting messages, and a RabbitMQ stream with its offsets. No restore hands data to a limit
+//! unless the operator agrees.
 
 use harness::Servers;
 use serde_json::Value;
@@ -133,6 +134,49 @@ fn a_restored_cluster_keeps_what_the_limits_of_queues_and_streams_would_delete()
     assert_eq!(extension_ms("passing"), 0);
     let policies = ok(&restored, "policy ls", "");
     assert!(policies.contains("keep-expired") && policies.matches("max-age=100Y").count() == 2, "{policies}");
+}
+
+#[test]
+fn a_rabbitmq_stream_returns_with_its_arguments_bindings_and_offsets() {
+    let _room = together();
+    let source = started(Servers::new(1, &[]));
+    let declare = |name: &str, limits: &str| {
+        ok(&source, format!("queue declare {name} --vhost shop -a x-queue-type=stream {limits}").trim_end(), "");
+    };
+    let topic_of = |name: &str| {
+        let described = ok(&source, &format!("queue describe {name} --vhost shop -o json"), "");
+        serde_json::from_str::<Value>(&described).unwrap()["queue"]["topic"].as_str().unwrap().to_owned()
+    };
+    let [lasting, brief] = ["-a x-max-age=7D -a x-max-length-bytes=1000000", "-a x-max-age=10m"];
+    ok(&source, "vhost create shop", "");
+    for (name, limits) in [("events", lasting), ("brief", brief)] {
+        declare(name, limits);
+        ok(&source, &format!("topic produce {}", topic_of(name)), "a\nb\nc\n");
+    }
+    ok(&source, "queue bind amq.fanout events --vhost shop", "");
+    client(&source, &format!("trim {} 1", topic_of("events")));
+    ok(&source, "backup copy", "");
+
+    fails(&source, "restore copy --topic events", "choose another name with --as NAME");
+    ok(&source, "restore copy --topic events --as spare --keep-expired", "");
+    ok(&source, "restore copy --topic events --as plain --as-topic", "");
+    assert_eq!(records(&source, "plain").len(), 2);
+    ok(&source, "queue delete events --vhost shop", "");
+    ok(&source, "restore copy --topic events --dry-run", "");
+    let said = ok(&source, "restore copy --topic events --vhost shop", "");
+    assert!(said.contains("RabbitMQ stream events") && said.contains("events, 2 records"), "{said}");
+    for name in ["events", "spare"] {
+        assert_eq!(ok(&source, &format!("topic consume {} --exit -f %o%s", topic_of(name)), ""), "1b2c");
+        declare(name, lasting);
+    }
+    let bindings = page(&source, "/v1/bindings");
+    assert_eq!(Vec::from_iter(bindings.as_array().unwrap().iter().map(|one| &one["destination"])), ["events"]);
+
+    fails(&source, "restore copy --topic brief --as kept", CHOICE);
+    ok(&source, "restore copy --topic brief --as kept --keep-expired", "");
+    ok(&source, "restore copy --topic brief --as timed --drop-expired", "");
+    declare("kept", "");
+    declare("timed", brief);
 }
 
 /// Runs a command that must fail with `words`.

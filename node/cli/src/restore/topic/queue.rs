@@ -9,19 +9,17 @@
 use anyhow::{Context, anyhow, bail};
 use model::controller::topology::{DEFAULT_VHOST, Queue};
 use model::cursor::ackset::AckSet;
-use model::exchange::{Binding, Destination};
 use node_base::message::marked;
 use node_base::platform::{Clock, SystemClock};
 use node_client::{Client, ConfigChange};
-use node_queues::{
-    BindingReport, PublishOptions, QueueDeclaration, QueueRestorePlan, QueueRestoreRequest, RestoredMessage, SeekTo,
-};
+use node_queues::{PublishOptions, QueueDeclaration, QueueRestorePlan, QueueRestoreRequest, RestoredMessage, SeekTo};
 use node_tools::{api, client_of, output, terminal};
 use serde_json::json;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
 use super::admin::{self, STEP_BATCHES, STEP_BYTES};
+use super::bindings::Bindings;
 use super::records::{SavedRecords, push};
 use super::{Options, Saved, Target};
 use crate::restore::losses::{self, SOON_MS};
@@ -35,7 +33,7 @@ pub struct NewQueue {
     request: QueueRestoreRequest,
     plan: QueueRestorePlan,
     backlog: Backlog,
-    bindings: Vec<BindingReport>,
+    bindings: Bindings,
 }
 
 /// The messages that the new queue gets.
@@ -128,7 +126,7 @@ pub async fn run(options: &Options, saved: &Saved, old: &Queue) -> anyhow::Resul
         };
         let remedy = format!("run `flotilla topic rm {}` and try again", new.plan.topic);
         filled.with_context(|| format!("queue {} is incomplete; {remedy}", new.request.queue.name))?;
-        new.bind().await;
+        new.bindings.create(&new.admin).await;
     }
 
     let QueueDeclaration { vhost, name, .. } = &new.request.queue;
@@ -163,13 +161,7 @@ impl NewQueue {
         if old.is_stream_in_name_only() {
             queue.arguments.remove("x-queue-type");
         }
-
-        // A copy under another name must not receive the messages of the original.
-        let mut bindings = Vec::new();
-        if let Some(vhost) = saved.image.topology.vhost(&old.vhost).filter(|_| queue.name == old.name) {
-            let bound = vhost.bindings_to(&Destination::Queue(old.name.clone()));
-            bindings.extend(bound.map(|binding| BindingReport::of(&old.vhost, Binding::clone(binding))));
-        }
+        let bindings = Bindings::of(saved, old, &queue.name);
 
         let client = client_of(&options.bootstrap.bootstrap);
         let cluster_id = admin::cluster_id(&client).await?;
@@ -262,18 +254,8 @@ impl NewQueue {
         let request = QueueRestoreRequest { dry_run: false, takes_topic: true, ..self.request.clone() };
         api::begin_queue_restore(&self.admin, &request).await?;
         api::seek_queue(&self.admin, &queue.name, &json!({ "to": SeekTo::Offset(offset) })).await?;
-        self.bind().await;
+        self.bindings.create(&self.admin).await;
         Ok(())
-    }
-
-    /// The queue is whole by now, so a binding that the cluster rejects is only a warning.
-    async fn bind(&self) {
-        for binding in &self.bindings {
-            if let Err(error) = api::bind(&self.admin, binding).await {
-                let BindingReport { source, key, .. } = binding;
-                output::warn(format!("cannot restore the binding to exchange {source} with key '{key}': {error:#}"));
-            }
-        }
     }
 }
 
