@@ -40,8 +40,8 @@ def expected_of_one_log(verb: str, kind: Kind) -> Expectation:
         return Expectation("refused", "A cluster has one log of strings")
     if "--dry-run" in verb:
         return Expectation("absent", "A dry run creates nothing")
-    if "--as-topic" in verb or kind.key in ("topic", "rabbitmq_stream"):
-        return Expectation("as topic", "A topic, a RabbitMQ stream and every log with --as-topic return as a topic")
+    if "--as-topic" in verb or kind.key == "topic" or (kind.key == "rabbitmq_stream" and kind.is_on_topic):
+        return Expectation("as topic", "A topic, a stream on a topic and every log with --as-topic return as a topic")
 
     words, rules = ["restored"], ["A log returns as its kind"]
     if kind.creator is Actor.NATS and "COPY" in verb:
