@@ -9,13 +9,14 @@ use futures::{StreamExt, stream};
 use model::controller::topology::LogKind;
 use model::mirror::MirrorRejection;
 use node_delivery::mirrors::MirrorStep;
-use node_services::migrations::{JoiningTopic, MigratedTopic, MigrationAction, NoteChange, PartitionStep};
+use node_services::migrations::{JoiningTopic, MigratedTopic, Migration, MigrationAction, NoteChange, PartitionStep};
 use node_tools::output;
 
 use crate::args::is_selected;
 use crate::clash::{Arrival, Clash, Clashes, Target};
 use crate::ledger::{Ledger, Stage, Topics};
 use crate::notes::{self, LogEntry, StopCause};
+use crate::rename::Renames;
 use crate::source::{Bounds, Log, Partition, Selection, Side, Source};
 
 const CONCURRENT_DEFINITIONS: usize = 8;
@@ -359,9 +360,16 @@ impl<'a, S: Source> Survey<'a, S> {
         self.add(log, Stage::Source).await
     }
 
-    /// Another migration of this protocol may have just created an empty log, and be about to make it a mirror.
+    /// Another migration that selects this name may have just created the empty log, and be about to make it a mirror.
     async fn may_become_foreign(&self, ours: &Log) -> Result<bool> {
-        let has_rival = self.ledger.others().iter().any(|other| other.source.url.starts_with(S::PROTOCOL.scheme()));
+        let name = self.source.renames().name_on(Side::Flotilla, &ours.name);
+        let is_rival = |other: &Migration| {
+            let renames = Renames::stored(other);
+            let log = renames.log_on(Side::Flotilla, name);
+            other.source.url.starts_with(S::PROTOCOL.scheme())
+                && log.is_some_and(|it| is_selected(&other.source.only, it))
+        };
+        let has_rival = self.ledger.others().iter().any(is_rival);
         Ok(has_rival && is_unused(self.source, Side::Flotilla, ours).await?)
     }
 
