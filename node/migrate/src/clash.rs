@@ -55,7 +55,7 @@ impl Clash {
         match protocol {
             Protocol::Redis => {
                 clash.remedy = "Give it another name with `run --rename OLD=NEW`, leave it out with --only, or merge \
-                                the two streams with `cutover --late`";
+                                the two streams with `cutover --stream OLD --late`";
             }
             Protocol::Amqp => {
                 clash.remedy = "Use another virtual host with --vhost, give it another name with --rename OLD=NEW, or \
@@ -80,8 +80,8 @@ pub struct Arrival<'a> {
 pub struct Occupant {
     pub kind: LogKind,
     pub partitions: i32,
-    /// Whether a queue or a stream has messages. True if that is unknown.
-    pub has_messages: bool,
+    /// Whether a queue or a stream has ever had a message. True if that is unknown.
+    pub is_used: bool,
 }
 
 pub struct Binding {
@@ -124,14 +124,14 @@ impl Target {
                 target.owners.insert(topic.name.clone(), owner.source.url.clone());
             }
             let partitions = i32::try_from(topic.partitions.len())?;
-            target.add_topic(topic.name, Occupant { kind: kind_of(&topic.log_kind), partitions, has_messages: true });
+            target.add_topic(topic.name, Occupant { kind: kind_of(&topic.log_kind), partitions, is_used: true });
         }
 
         if protocol != Protocol::Kafka {
             for queue in api::queues(admin).bulk().await? {
-                let counts = queue.stats.map(|stats| stats.counts);
-                let has_messages = counts.is_none_or(|it| it.ready + it.unacked + it.delayed + it.dead_pending > 0);
-                let occupant = Occupant { kind: kind_of(&queue.log_kind), partitions: 1, has_messages };
+                // The queue of a running application is empty most of the time.
+                let is_used = queue.stats.is_none_or(|stats| stats.traffic.published > 0);
+                let occupant = Occupant { kind: kind_of(&queue.log_kind), partitions: 1, is_used };
                 target.queues.insert((queue.vhost, queue.name), occupant);
             }
         }
@@ -244,7 +244,7 @@ mod tests {
             ("jobs", LogKind::Queue, 1),
             ("audit", LogKind::JetStream, 1),
         ] {
-            target.add_topic(name.to_owned(), Occupant { kind, partitions, has_messages: true });
+            target.add_topic(name.to_owned(), Occupant { kind, partitions, is_used: true });
         }
         target.owners.insert("mirror".to_owned(), "kafka://other:9092".to_owned());
         for (destination, key) in [("audit", "audit.*.#"), ("jobs", "work")] {

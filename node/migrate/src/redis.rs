@@ -175,8 +175,7 @@ impl Sides {
         let migration = ledger.record();
         let mut keys = self.streams(VERIFY_TIMEOUT).await?;
         keys.retain(|key| is_selected(patterns, key) && is_selected(&migration.source.only, key));
-        let found =
-            retry(VERIFY_TIMEOUT, async || clashes::find(&mut self.flotilla, ledger, &keys, false).await).await?;
+        let found = retry(VERIFY_TIMEOUT, async || clashes::find(&mut self.flotilla, ledger, &keys, &[]).await).await?;
         ledger.save_changed(vec![clashes::to_note(&migration, patterns, &found)]).await?;
         Ok(found)
     }

@@ -84,7 +84,8 @@ def a_redis_stream_moves_under_another_name_and_back(source: Flotilla, flotilla:
     report = json.loads(attempt("migrate", "run", url, "--only", "r:*", "--dry-run", "-o", "json").stdout)
     assert not report["clashes_checked"] and "No clashes were checked" in report["clash_check"], report
     assert blockers(flotilla, url, "--only", "r:*").keys() == {"r:jobs"}
-    for line in (f"run {url} --only r:*", "cutover --stream r:* --no-rollback", "verify", "finish"):
+    cutover = "cutover --stream r:* --no-rollback"
+    for line in (f"run {url} --only r:*", cutover, f"{cutover} --late", "verify", "finish"):
         assert "name clash" in migrate(line, status=1)
     assert states(flotilla, url) == {"r:free": "writable", "r:jobs": "clash"}
 

@@ -387,6 +387,20 @@ def a_queue_whose_name_is_taken_stays_or_moves_under_another_name(site: Site) ->
 
 
 @scenario
+def a_used_queue_is_merged_only_on_request_even_while_it_is_empty(site: Site) -> None:
+    site.declare("used", {"idle": {}, "busy": QUORUM})
+    site.script("used", "--only", "idle")
+    with site.new.channel("used") as channel:
+        channel.queue_declare("busy", durable=True, arguments=QUORUM)
+        channel.basic_publish("", "busy", "another application")
+        channel.queue_purge("busy")
+    site.new.await_messages("used", "busy", 0)
+
+    assert "records in the queue busy" in site.flotilla.cli(*site.command("used"), status=1, env=site.env)
+    site.script("used", "--rename", "busy=busy")
+
+
+@scenario
 def a_stream_is_copied_and_returns_from_a_chosen_offset(site: Site) -> None:
     first = {"x-stream-offset": "first"}
     site.declare("streams", {"events": {"x-queue-type": "stream"}})

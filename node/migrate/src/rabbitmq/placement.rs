@@ -117,9 +117,9 @@ impl Placement {
             }
 
             let occupant = target.occupant(vhost, name);
-            let has_messages = !is_own && occupant.is_some_and(|it| it.has_messages);
+            let is_used = !is_own && occupant.is_some_and(|it| it.is_used);
             let arrival = Arrival { protocol: Protocol::Amqp, vhost, log: &log, renames };
-            let clash = target.check(&arrival, ready(Ok(has_messages))).await?;
+            let clash = target.check(&arrival, ready(Ok(is_used))).await?;
             // The import lets a queue take over an unused topic, or one that an operator has marked for that.
             let may_take_topic = occupant.is_some_and(|it| it.kind == LogKind::Topic)
                 && target.owner(vhost, name).is_none()

@@ -19,8 +19,13 @@ use crate::ledger::Ledger;
 use crate::notes;
 use crate::source::{Log, Side};
 
-/// The clashes of those `keys` that have never moved. With `merges`, the entries of a stream in Flotilla are no clash.
-pub async fn find(flotilla: &mut Client, ledger: &Ledger, keys: &BTreeSet<String>, merges: bool) -> Result<Clashes> {
+/// The clashes of those `keys` that have never moved. For a key in `merged`, entries in Flotilla are no clash.
+pub async fn find(
+    flotilla: &mut Client,
+    ledger: &Ledger,
+    keys: &BTreeSet<String>,
+    merged: &[String],
+) -> Result<Clashes> {
     let migration = ledger.record();
     let has_note = |prefix: &str, key: &str| migration.note(&format!("{prefix}{key}")).is_some();
     let unmoved = Vec::from_iter(keys.iter().map(String::as_str).filter(|key| !has_note(STREAM, key)));
@@ -29,7 +34,8 @@ pub async fn find(flotilla: &mut Client, ledger: &Ledger, keys: &BTreeSet<String
     }
     let target = Box::pin(Target::read(ledger.nodes(), Protocol::Redis, &ledger.others())).await?;
     // The entries of an interrupted copy are the stream's own.
-    Box::pin(check(flotilla, &target, &unmoved, |key| merges || has_note(ATTEMPT, key))).await
+    let may_have_entries = |key: &str| has_note(ATTEMPT, key) || merged.iter().any(|name| name == key);
+    Box::pin(check(flotilla, &target, &unmoved, may_have_entries)).await
 }
 
 pub async fn check(

@@ -151,7 +151,9 @@ impl Switch<'_> {
             }
         }
         if self.destination.side == Side::Flotilla {
-            self.clashes = Box::pin(clashes::find(&mut self.destination, self.ledger, &keys, self.set.late)).await?;
+            // `--late` merges only a stream that is named. A wildcard can also match another application's stream.
+            let merged: &[String] = if self.set.late { &self.set.topics } else { &[] };
+            self.clashes = Box::pin(clashes::find(&mut self.destination, self.ledger, &keys, merged)).await?;
         }
         for key in keys.into_iter().filter(|key| !self.clashes.contains_key(key)) {
             streams.entry(key).or_insert(StreamNote::equal(self.origin.side, Id::ZERO));
