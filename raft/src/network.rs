@@ -176,9 +176,11 @@ impl Peer {
         request
     }
 
-    /// The size limit of a request to a throttled learner; `None` for a voter, or without a throttle.
+    /// The size limit of a request to a throttled learner; `None` for a voter, or without a throttle. The controller's
+    /// learners are exempt, because their nodes serve clients from that metadata.
     fn step_bytes(&self) -> Option<usize> {
-        self.throttles.of(self.group).step_bytes().filter(|_| !self.published.is_voter(self.to))
+        let is_copy = || self.group != GroupId::CONTROLLER && !self.published.is_voter(self.to);
+        self.throttles.of(self.group).step_bytes().filter(|_| is_copy())
     }
 
     /// Splits the `nth` request of a stream for the throttle. The first request stays whole: it may be a probe for the
@@ -480,6 +482,19 @@ mod tests {
 
     fn seen(request: Option<AppendEntriesRequest<TypeConfig>>) -> Option<(usize, u64)> {
         request.and_then(|request| Some((request.entries.len(), request.leader_commit?.index)))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_throttle_delays_copies_but_not_the_metadata() {
+        for (group, requests) in [(GroupId(1024), 1), (GroupId::CONTROLLER, 3)] {
+            let transport = Arc::<Slow>::default();
+            let mut peer = peer(&transport, &Arc::default(), group);
+            peer.to = ReplicaId::new(NodeId(2), 2); // not a founder, and so a learner
+            peer.throttles.configured.limit(1);
+            let mut answers = send(&mut peer, 1_000, 0, 3).await;
+            assert!(tokio::time::timeout(Duration::from_millis(100), answers.next()).await.is_err());
+            assert_eq!(transport.in_flight().len(), requests, "{group:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! Limits the rate of appends to learners over all groups of a node, so that catching up leaves room for clients.
-//! Appends to voters are never throttled. If no limit is configured, the copies of automatic repairs and rebalances
-//! still share a default limit.
+//! Appends to voters and the controller's appends are never throttled. If no limit is configured, the copies of
+//! automatic repairs and rebalances still share a default limit.
 //! Invariant: requests pass in their order of arrival.
 
 use std::collections::BTreeSet;
