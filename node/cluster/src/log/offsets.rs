@@ -290,7 +290,8 @@ fn first_in(batch: &LiveBatch, timestamp: i64, log_start: i64) -> Option<OffsetA
         return None;
     }
     let found = |offset, timestamp| OffsetAt { offset, timestamp, leader_epoch: batch.leader_epoch };
-    if header.is_log_append_time() {
+    let has_gaps = header.record_count <= header.last_offset_delta;
+    if header.is_log_append_time() && !has_gaps {
         return Some(found(batch.base_offset.max(log_start), header.max_timestamp));
     }
     let stored_base = header.base_offset;
