@@ -78,6 +78,8 @@ impl Partition {
     /// Starts, updates, replaces or stops the delivery loops.
     fn follow_delivery(&self, myself: &ActorRef<Message>, state: &mut State) {
         let queue = self.served_as(state);
+        // A request to the plain partition, such as the check before a takeover, must not outlast the queue.
+        state.tasks.is_requested &= queue.as_ref().is_none_or(|queue| queue.is_partition());
         if state.tasks.delivery.as_ref().zip(queue.as_ref()).is_some_and(|((_, log), queue)| log.update(queue)) {
             return;
         }
