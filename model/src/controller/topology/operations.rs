@@ -99,9 +99,7 @@ impl LogOperation {
         use LogOperation::*;
 
         match self {
-            RedisKey | RedisTrim | RedisDelete | RedisExpire | RedisFlush => {
-                Effect::Manage(Protocol::Redis)
-            }
+            RedisKey | RedisTrim | RedisDelete | RedisExpire | RedisFlush => Effect::Manage(Protocol::Redis),
             NatsChange => Effect::Manage(Protocol::Nats),
             KafkaTrim => Effect::TrimAsOperator,
             AmqpDelete | AmqpPolicy => Effect::ManageQueue,

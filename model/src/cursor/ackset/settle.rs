@@ -61,7 +61,7 @@ impl AckSet {
                 Ok(live.len() as u64)
             }
             Verdict::Expire => {
-                let over = self.expired_in(at, &ranges);
+                let over = self.expiry.passed_in(&ranges, at.leader_ts);
                 self.has_room(if self.config.dead_letters { over.len() } else { 0 })?;
                 over.iter().for_each(|offset| self.kill(*offset, Reason::Expired));
                 Ok(over.len() as u64)
@@ -241,17 +241,6 @@ impl AckSet {
         }
         let open = ranges.iter().flat_map(|(from, to)| self.done.gaps((*from).max(self.state.floor), *to));
         Ok(open.flat_map(|(from, to)| from..to).filter(|offset| !self.outbox.dead.contains_key(offset)).collect())
-    }
-
-    /// The expired offsets in `ranges`. The scan is bounded so that no apply stalls; the leader proposes the rest
-    /// again.
-    fn expired_in(&self, at: At, ranges: &[(i64, i64)]) -> Vec<i64> {
-        let timed = |(from, to): &(i64, i64)| {
-            let (first, to) = (self.expiry.next(*from), *to);
-            std::iter::successors(first, |offset| self.expiry.next(offset + 1)).take_while(move |offset| *offset < to)
-        };
-        let over = |offset: &i64| self.expiry.get(*offset).is_some_and(|time| time <= at.leader_ts);
-        ranges.iter().flat_map(timed).take(limits::CURSOR_SETTLE_MAX).filter(over).collect()
     }
 
     /// Checks that there is memory for the metadata of `messages` more messages.

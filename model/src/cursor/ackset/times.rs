@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::CURSOR_SETTLE_MAX;
+
 /// Offsets of one block, as a power of two.
 const BLOCK_BITS: u32 = 10;
 /// What a block costs besides its times: two vectors, keys, and its share of two trees.
@@ -85,6 +87,17 @@ impl Times {
     /// The most that the times of `count` consecutive offsets add to [`Self::bytes`].
     pub(crate) fn bytes_of_range(count: usize) -> usize {
         ((count >> BLOCK_BITS) + 2) * BLOCK_BYTES + count * TIME_BYTES
+    }
+
+    /// The offsets in `ranges` whose time is not after `now`. The scan is bounded so that no apply stalls; the leader
+    /// proposes the rest again.
+    pub(super) fn passed_in(&self, ranges: &[(i64, i64)], now: i64) -> Vec<i64> {
+        let timed = |&(from, to): &(i64, i64)| {
+            let offsets = std::iter::successors(self.next(from), |offset| self.next(offset + 1));
+            offsets.take_while(move |offset| *offset < to)
+        };
+        let has_passed = |offset: &i64| self.get(*offset).is_some_and(|time| time <= now);
+        ranges.iter().flat_map(timed).take(CURSOR_SETTLE_MAX).filter(has_passed).collect()
     }
 
     /// Forgets the times of from..to.
