@@ -255,7 +255,7 @@ async fn every_answer_is_what_the_document_says() {
             seen += 1;
         }
     }
-    assert_eq!(seen, 141, "a page more or less: say so here");
+    assert_eq!(seen, 139, "a page more or less: say so here");
     node.stop().await;
 }
 

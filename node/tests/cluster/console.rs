@@ -143,7 +143,8 @@ async fn the_server_knows_every_key_that_a_form_offers() {
     let world = World::new(1, 1);
     let nodes = world.found().await;
     let admin = nodes[0].addresses().admin;
-    V1::of(&nodes[0]).await.expect(200, "POST /v1/queues", &json!({ "name": "q" })).await;
+    let queue = json!({ "name": "q", "arguments": { "x-queue-type": "quorum" } });
+    V1::of(&nodes[0]).await.expect(200, "POST /v1/queues", &queue).await;
 
     for form in ["create-queue?name=r", "set-policy?name=p", "create-exchange?name=e&type=direct", "publish?key=q"] {
         let html = fetch(admin, &format!("/console/{form}")).await.2;
