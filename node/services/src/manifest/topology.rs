@@ -130,6 +130,7 @@ pub async fn plan_queue(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<
     };
     let is_stream: Option<bool> = entry.explicit("stream")?;
     let before = planner.draft.image().clone();
+    queue.check_not_foreign(&before).map_err(|error| Rejection::of_key("name", error))?;
     let step = planner.plan.steps.len();
     let declaration =
         if is_stream == Some(false) { Declaration::OrdinaryQueue(queue) } else { Declaration::Queue(queue) };

@@ -162,7 +162,10 @@ impl QueueDeclaration {
 
     /// Rejects the declaration if a Redis or NATS stream has its name. The controller would accept it, but the queue's
     /// consumers would fail later.
-    pub(super) fn check_not_foreign(&self, image: &Image) -> Result<(), TopologyError> {
+    ///
+    /// # Errors
+    /// Another protocol owns the name.
+    pub fn check_not_foreign(&self, image: &Image) -> Result<(), TopologyError> {
         let known = image.topology.vhost(&self.vhost).and_then(|vhost| vhost.queue(&self.name));
         let checked = known.map_or(Ok(()), |known| image.check_kind(known, LogOperation::AmqpDefine));
         checked.map_err(|rejection| TopologyError::Precondition(rejection.to_string()))
