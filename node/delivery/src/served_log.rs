@@ -51,7 +51,7 @@ pub(crate) struct ServedLog {
     pub(crate) queue: Arc<Queue>,
     rules: watch::Sender<Arc<Arguments>>,
     pub(crate) local: Arc<LocalPartition>,
-    /// Gives access to the batches that the inbox holds, until the replica is served anew.
+    /// Gives access to the batches that the inbox holds, until other delivery loops replace this log's loops.
     pub(crate) admitter: Admitter,
     /// Set while this node leads the log and has finished preparing it for appends and other requests.
     pub(crate) open: AtomicBool,

@@ -125,9 +125,9 @@ impl Renames {
 
     /// The changes that store these renames with a migration.
     ///
-    /// The command of release 0.5.0 ignores them. For Kafka and NATS it stops by itself, because a log's topic has an
-    /// unexpected name. For Redis it would take another application's stream for the moved one, so a note that it
-    /// cannot read stops it. Its error quotes that note.
+    /// The command of release 0.5.0 ignores renames. With Kafka and NATS, that command fails at the unexpected topic
+    /// name. With Redis, it would mistake another application's stream for the moved one. The migration therefore
+    /// stores a note that the old command cannot parse, and quotes in its error.
     pub fn to_notes(&self, protocol: Protocol) -> Vec<NoteChange> {
         if self.is_empty() {
             return vec![notes::unset(notes::RENAMES), notes::unset(notes::REDIS_VERSION_GUARD)];
