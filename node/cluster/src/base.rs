@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use model::controller::Image;
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
 use node_base::config::Config;
+use node_base::memory::Memory;
 use node_base::metrics::Metrics;
 use node_base::router::{AppendBudget, LocalPartition, ReportedQuorum, Router, Verdicts};
 use node_base::tasks::Tasks;
@@ -74,6 +75,7 @@ pub struct Base {
     /// The log.
     #[doc(hidden)]
     pub log_reader: storage::Reader,
+    pub memory: Memory,
     /// Limits the bytes of appends in flight.
     pub budget: Arc<AppendBudget>,
     /// Says when connections with bulk give way.

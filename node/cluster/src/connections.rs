@@ -20,6 +20,7 @@ use std::time::Duration;
 use model::GroupId;
 use model::controller::quotas::QuotaKey;
 use node_base::log_limit::LogLimit;
+use node_base::memory::{Account, Holder, Share};
 use node_base::metrics::ListenerLabel;
 use node_base::platform::{ByteMeter, Stream};
 use node_peer::rpc::channels::ChannelReport;
@@ -131,6 +132,11 @@ impl RegisteredConnection {
     /// Returns the connection's id, which is positive and unique on this node since its start.
     pub fn id(&self) -> u64 {
         self.number
+    }
+
+    /// Opens an account of this connection in the node's memory budget.
+    pub fn account(&self, share: Share) -> Account {
+        self.connections.base.memory.account(share, Holder::Connection(self.number))
     }
 
     /// Returns the rate limiter that delays this connection when it exceeds a client quota. Quotas are set per user and

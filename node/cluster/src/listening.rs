@@ -17,6 +17,7 @@
 //! receive small writes and others large ones, a connection with many bytes in flight is read in *turns* of a fixed
 //! size, and pauses after a request that is larger than a turn.
 mod budget;
+mod intake;
 mod rejections;
 mod write_buffer;
 
@@ -32,6 +33,7 @@ use crate::access::awaits_mode;
 use crate::{Cluster, Membership, OutageWatch, RegisteredConnection};
 
 pub use budget::{Budget, ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
+pub use intake::{Intake, STEP_BYTES};
 use rejections::Rejections;
 pub use write_buffer::{EncodeTarget, FREE_BYTES, LINGER, WriteBuffer, WriteError, linger};
 

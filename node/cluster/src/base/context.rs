@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use model::controller::Image;
 use model::{NodeId, StoreId};
+use node_base::memory::Memory;
 use node_base::metrics::Metrics;
 use node_base::router::{AppendBudget, Router};
 use node_base::tasks::Tasks;
@@ -24,6 +25,7 @@ pub struct Context {
     /// Where running replicas are announced.
     pub router: Arc<Router>,
     pub peers: Arc<Peers>,
+    pub memory: Memory,
     /// Limits the bytes of appends in flight.
     pub budget: Arc<AppendBudget>,
     /// The limits of a coordinator shard that is led here.

@@ -7,6 +7,7 @@ use model::controller::Image;
 use model::coordinator::Bounds;
 use model::{NodeId, StoreId};
 use node_base::config::{Config, Extras, OnFailure, hosts_of};
+use node_base::memory::Memory;
 use node_base::metrics::Metrics;
 use node_base::platform::{Platform, Stop};
 use node_base::router::{AppendBudget, Router};
@@ -125,6 +126,7 @@ pub(super) fn build_handles(
         groups: raft::RaftGroups::new(options, writer, reader.clone(), peers.clone()),
         router: Arc::new(Router::new(node, config.raft.node_dead_after)),
         peers: peers.clone(),
+        memory: Memory::new(&config.limits),
         budget: Arc::new(AppendBudget::new(config.limits.append_bytes)),
         openings: Arc::new(Semaphore::new(OPENINGS)),
         shard_bounds: Bounds { groups: config.limits.shard_groups_max, offsets: config.limits.shard_offsets_max },
@@ -143,6 +145,7 @@ pub(super) fn build_handles(
         router: context.router.clone(),
         peers: peers.clone(),
         log_reader: reader,
+        memory: context.memory.clone(),
         budget: context.budget.clone(),
         fairness,
         reserve,

@@ -1,0 +1,149 @@
+//! The rules of a share, as its holders see them.
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::{FutureExt, poll};
+use tokio::task::unconstrained;
+use tokio::time::{advance, timeout};
+
+use super::*;
+
+const MIB: usize = 1 << 20;
+
+/// A budget with 64 MiB for requests.
+fn memory() -> Memory {
+    Memory::new(&Limits { request_memory_bytes: 64 * MIB, ..Limits::default() })
+}
+
+fn client(memory: &Memory) -> Account {
+    memory.account(Share::Requests, Holder::Connection(1))
+}
+
+fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
+    unconstrained(future).now_or_never()
+}
+
+/// Lets `clients` connections in turn take messages of `bytes` until each has to wait.
+fn flood(memory: &Memory, clients: usize, bytes: usize) -> Vec<Charge> {
+    let mut held = Vec::new();
+    for _ in 0..clients {
+        let account = client(memory);
+        held.extend(std::iter::from_fn(|| at_once(account.take(bytes))));
+    }
+    held
+}
+
+fn used(memory: &Memory) -> usize {
+    memory.usage(Share::Requests).used
+}
+
+#[tokio::test]
+async fn one_connection_reads_ahead_into_a_part_of_the_share() {
+    let memory = memory();
+    let held = flood(&memory, 1, 10_000);
+    assert!((3 * MIB..4 * MIB).contains(&used(&memory)));
+    drop(held);
+    assert_eq!(used(&memory), 0);
+}
+
+#[tokio::test]
+async fn a_thousand_stalled_connections_leave_room_for_a_large_message() {
+    let memory = memory();
+    let _held = flood(&memory, 1_000, 10_000);
+    assert!(client(&memory).try_take(4 * MIB).is_some());
+}
+
+#[tokio::test]
+async fn small_requests_pass_large_ones_which_keep_their_order() {
+    let memory = memory();
+    let mut held = flood(&memory, 100, 4 * MIB);
+    assert_eq!(used(&memory), 60 * MIB, "seven eighths, and the overdraft");
+
+    let [first, second] = [client(&memory), client(&memory)];
+    let mut first = pin!(first.take(4 * MIB));
+    let mut second = pin!(second.take(4 * MIB));
+    assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
+    assert!(at_once(client(&memory).take(1_000)).is_some());
+
+    held.remove(0);
+    assert!(client(&memory).try_take(4 * MIB).is_none());
+    assert!(poll!(&mut second).is_pending());
+    assert!(poll!(&mut first).is_ready());
+}
+
+#[tokio::test]
+async fn one_message_above_the_share_passes_and_delays_nobody() {
+    let memory = memory();
+    let oversized = at_once(client(&memory).take(100 * MIB)).unwrap();
+    assert!(client(&memory).try_take(16 * MIB).is_some());
+
+    let next = client(&memory);
+    let mut next = pin!(next.take(100 * MIB));
+    assert!(poll!(&mut next).is_pending());
+    drop(oversized);
+    assert!(poll!(&mut next).is_ready());
+}
+
+#[tokio::test]
+async fn a_cancelled_wait_gives_its_grant_back() {
+    let memory = memory();
+    let oversized = at_once(client(&memory).take(100 * MIB)).unwrap();
+    let account = client(&memory);
+    let mut waiting = Box::pin(account.take(100 * MIB));
+    assert!(poll!(&mut waiting).is_pending());
+
+    drop(oversized);
+    assert_eq!(account.held(), 100 * MIB);
+    drop(waiting);
+    assert_eq!(used(&memory), 0);
+}
+
+#[tokio::test]
+async fn a_connection_beyond_its_part_continues_after_its_own_response() {
+    let memory = memory();
+    let account = client(&memory);
+    let first = account.take(8 * MIB).await;
+    let mut second = pin!(account.take(8 * MIB));
+    assert!(poll!(&mut second).is_pending());
+    drop(first);
+    assert!(poll!(&mut second).is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_uploads_hold_half_of_the_share_and_all_finish() {
+    let memory = memory();
+    let mut uploads: Vec<_> = (0..20).map(|_| client(&memory).charge(0)).collect();
+    let mut finished = 0;
+    for _ in 0..400 {
+        for upload in &mut uploads {
+            at_once(upload.grow(MIB));
+        }
+        advance(Duration::from_secs(2)).await;
+        assert!(client(&memory).try_take(16 * MIB).is_some());
+        finished += uploads.extract_if(.., |upload| upload.bytes() == 16 * MIB).count();
+    }
+    assert_eq!(finished, 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_holder_is_displaced_only_while_another_waits() {
+    let memory = memory();
+    let frozen = client(&memory);
+    let _held = frozen.take(100 * MIB).await;
+    let minute = Duration::from_secs(60);
+    assert!(timeout(minute, frozen.displaced()).await.is_err());
+
+    let healthy = client(&memory);
+    let mut waiting = pin!(healthy.take(100 * MIB));
+    assert!(poll!(&mut waiting).is_pending());
+    assert!(timeout(minute, frozen.displaced()).await.is_ok());
+}
+
+#[test]
+fn usage_names_the_largest_holder_first() {
+    let memory = memory();
+    let _small = client(&memory).charge(10);
+    let _large = memory.account(Share::Requests, Holder::Task("admin")).charge(20);
+    let holders: Vec<_> = memory.usage(Share::Requests).holders.into_iter().map(|usage| usage.holder).collect();
+    assert_eq!(holders, [Holder::Task("admin"), Holder::Connection(1)]);
+}
