@@ -29,6 +29,7 @@ mod admission;
 mod append;
 mod browse;
 mod compact;
+mod delete_records;
 mod deletions;
 mod duplicates;
 pub mod entries;
@@ -66,6 +67,7 @@ use crate::access::Access;
 
 pub use admission::{BatchValidator, InvalidBatch};
 pub use browse::{BrowseDirection, Browsed};
+pub use delete_records::DeleteRecordsError;
 pub use duplicates::append_checking_duplicate;
 pub use gaps::SequenceGaps;
 pub use locate::await_successor;

@@ -2,10 +2,12 @@
 //!
 //! Configs are stored in the controller, for the cluster, a node, a topic or a group. The operator's tools use this
 //! component, and Kafka's config APIs read and change the same values. Reads use this node's copy of the metadata. A
-//! change is first normalized (`intake`), then authorized and sent to the controller, which validates the values. If
-//! one key is rejected, none of the request's keys change. After a timeout, the change may still have been made.
+//! change is first normalized (`intake`), then authorized, checked against the protection of streams (`alter`) and sent
+//! to the controller, which validates the values. If one key is rejected, none of the resource's keys change. After a
+//! timeout, the change may still have been made.
 //!
 //! Quotas (`quotas`) are stored in the controller too, but each quota change succeeds or fails independently.
+mod alter;
 mod intake;
 mod quotas;
 
@@ -13,7 +15,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::controller::image::Configs;
-use model::controller::topology::check_retention;
 use model::controller::{
     self, Code, Command, ConfigOp, ConfigResource, Described, IncrementalAlterConfigs, IncrementalChange, OpKind,
     Source,
@@ -24,7 +25,7 @@ use utoipa::ToSchema;
 
 use crate::access::{Access, Caller, Run};
 use crate::metadata::outcome;
-use crate::{Base, Error, Metadata, MetadataChangeError};
+use crate::{Base, Metadata, MetadataChangeError};
 pub use intake::{ConfigIntake, unknown_setting};
 
 /// One setting of the cluster.
@@ -127,21 +128,6 @@ impl ClusterSettings {
         self.base.image().settings.changes.iter().rev().map(report).collect()
     }
 
-    /// Brings this node's copy of the metadata up to date if one of `topics` stores a JetStream stream or a bucket.
-    /// A client of another node may just have sealed the stream or set `deny_purge`, which forbids a trim.
-    ///
-    /// # Errors
-    /// The controller cannot be reached.
-    pub async fn learn_protection(&self, topics: &[&str]) -> Result<(), Error> {
-        let image = self.base.image();
-        let can_be_protected =
-            topics.iter().any(|name| image.topic(name).is_some_and(|topic| image.kind_of(topic).has_subjects()));
-        if can_be_protected && !Box::pin(self.base.check_image_now()).await {
-            return Err(Error::Timeout);
-        }
-        Ok(())
-    }
-
     /// Changes broker configs for the cluster or for one node, and returns the configs whose value has changed.
     ///
     /// # Errors
@@ -193,11 +179,7 @@ impl ClusterSettings {
         let changes = vec![IncrementalChange { resource: resource.clone(), ops }];
         let command = Command::IncrementalAlterConfigs(IncrementalAlterConfigs { changes, validate_only: dry_run });
         let command = self.access.authorize(caller, Run, command)?;
-        if let ConfigResource::Topic(topic) = &resource {
-            self.learn_protection(&[topic.as_str()]).await?;
-        }
-        check_retention(&self.base.image(), &command)?;
-        let reply = self.metadata.control(command).await?;
+        let reply = Box::pin(self.alter_configs(command)).await?;
         outcome::only(outcome::each(reply.outcome)?)??;
 
         let at_ms = self.base.clock.wall_ms();

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use model::controller::Outcome;
 use node::access::Permit;
 use node::cluster::Error;
-use node::log::OffsetSpec;
+use node::log::{DeleteRecordsError, OffsetSpec};
 use tokio::time::{Instant, timeout};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,7 +74,7 @@ async fn offsets_times_and_epochs() {
     ));
     assert!(matches!(
         handles.log.delete_records(Permit::node(partition), 99).await,
-        Err(Error::OffsetOutOfRange { .. })
+        Err(DeleteRecordsError::Log(Error::OffsetOutOfRange { .. }))
     ));
     assert_eq!(handles.log.delete_records(Permit::node(partition), -1).await.unwrap(), 9);
     node.stop().await;

@@ -225,6 +225,12 @@ fn add_stream_with(node: &Node, option: &str) {
     nats.ask(&format!("STREAM.UPDATE.{option}"), &config);
 }
 
+fn retention_of_one_hour(topic: &str) -> AlterConfigsResource {
+    let value = Some(Str::from_static("3600000"));
+    let configs = vec![AlterableConfig { name: Str::from_static("retention.ms"), value, ..Default::default() }];
+    AlterConfigsResource { resource_type: 2, resource_name: topic.to_owned().into(), configs, ..Default::default() }
+}
+
 /// The error codes of DeleteRecords for the first record, and of AlterConfigs with a retention of one hour.
 async fn trim_through_kafka(node: &Node, topic: &str) -> [i16; 2] {
     let mut kafka = node.client().await;
@@ -232,10 +238,7 @@ async fn trim_through_kafka(node: &Node, topic: &str) -> [i16; 2] {
     let topics = vec![DeleteRecordsTopic { name: topic.to_owned().into(), partitions, ..Default::default() }];
     let deleted = kafka.call(2, &DeleteRecordsRequest { topics, ..Default::default() }).await;
 
-    let value = Some(Str::from_static("3600000"));
-    let configs = vec![AlterableConfig { name: Str::from_static("retention.ms"), value, ..Default::default() }];
-    let resource_name = topic.to_owned().into();
-    let resources = vec![AlterConfigsResource { resource_type: 2, resource_name, configs, ..Default::default() }];
+    let resources = vec![retention_of_one_hour(topic)];
     let altered = kafka.call(2, &AlterConfigsRequest { resources, ..Default::default() }).await;
     [deleted.topics[0].partitions[0].error_code, altered.responses[0].error_code]
 }
@@ -258,6 +261,22 @@ async fn a_seal_or_deny_purge_keeps_an_operator_from_trimming() {
         assert_eq!(set_topic_config(&node, name, "max.message.bytes", "2000").await, Ok(()));
         assert!(run(&node, &format!("XLEN {name}")).starts_with(":1\r\n"), "{name}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_protected_stream_rejects_only_its_own_part_of_a_request() {
+    let node = start().await;
+    node.topic("plain", 1).await;
+    add_stream_with(&node, "sealed");
+
+    let resources = Vec::from(["missing", "sealed", "plain"].map(retention_of_one_hour));
+    let altered = node.client().await.call(2, &AlterConfigsRequest { resources, ..Default::default() }).await;
+    let codes: Vec<i16> = altered.responses.iter().map(|response| response.error_code).collect();
+    assert_eq!(codes, [ErrorCode::UnknownTopicOrPartition.code(), ErrorCode::PolicyViolation.code(), 0]);
+
+    let image = node.handles().image();
+    let has_changed = |name: &str| image.topic(name).unwrap().configs.values().any(|value| value == "3600000");
+    assert_eq!(["sealed", "plain"].map(has_changed), [false, true]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

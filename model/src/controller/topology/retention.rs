@@ -4,20 +4,25 @@
 use super::{LogOperation, Queue};
 use crate::controller::{Code, Command, ConfigResource, Error, Image};
 
+impl Command {
+    /// The resources whose configs this command changes, if it is Kafka's AlterConfigs or IncrementalAlterConfigs.
+    pub fn config_resources(&self) -> Vec<&ConfigResource> {
+        match self {
+            Self::AlterConfigs(alter) => alter.changes.iter().map(|(resource, _)| resource).collect(),
+            Self::IncrementalAlterConfigs(alter) => alter.changes.iter().map(|change| &change.resource).collect(),
+            _ => Vec::new(),
+        }
+    }
+}
+
 /// Checks that a command of Kafka's AlterConfigs or IncrementalAlterConfigs shortens the retention of no stream that is
 /// sealed or has `deny_purge`.
 ///
 /// # Errors
 /// Such a stream could lose records sooner than it does in `image`.
 pub fn check_retention(image: &Image, command: &Command) -> Result<(), Error> {
-    let resources: Vec<&ConfigResource> = match command {
-        Command::AlterConfigs(alter) => alter.changes.iter().map(|(resource, _)| resource).collect(),
-        Command::IncrementalAlterConfigs(alter) => alter.changes.iter().map(|change| &change.resource).collect(),
-        _ => Vec::new(),
-    };
-
     // A stream inherits no retention from the cluster or from a node.
-    for resource in resources {
+    for resource in command.config_resources() {
         let ConfigResource::Topic(name) = resource else { continue };
         let Some(stream) = image.topic(name).and_then(|topic| image.queue_of_topic(topic.id)) else { continue };
         let Err(rejection) = image.check_kind(stream, LogOperation::KafkaTrim) else { continue };

@@ -1,15 +1,12 @@
-//! Looks up offsets by position, by time and by leader epoch, and moves the log start.
+//! Looks up offsets by position, by time and by leader epoch.
 //! Lookups of the end offset are linearizable: a quorum confirms the leader first.
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::PartitionIndex;
-use model::command::{Payload, Tag};
 use model::controller::internal::CONSUMER_OFFSETS;
-use model::machine::{DeadReason, Reply};
 use model::producer::Producer;
 use model::record::{BatchKind, LiveBatch};
-use model::stream::{self, LedgerCommand};
 use node_base::message::BATCH_BYTES_MAX;
 use node_base::retry::Retry;
 use node_base::router::{LocalPartition, Refused};
@@ -21,7 +18,6 @@ use super::removed::{Remaining, next_present};
 use super::scan::read_batches;
 use super::types::Step;
 use super::{Isolation, Log, OffsetAt, OffsetSpec};
-use crate::access::{Delete, Permit};
 use crate::{Error, PartitionRef};
 
 /// How long a lookup may wait for the quorum.
@@ -201,53 +197,6 @@ impl Log {
         }
         let end = local.raft().partition(|machine| machine.epochs().end_of(term, machine.extent())).flatten();
         Ok(end.map_or((-1, -1), |(term, offset)| (crate::epoch_of(term), offset)))
-    }
-
-    /// Moves the log start up to `before` (-1: the high watermark); returns the new log start.
-    ///
-    /// # Errors
-    /// Not the leader, `before` above the high watermark, or the deadline.
-    pub async fn delete_records(&self, partition: Permit<Delete, PartitionRef>, before: i64) -> Result<i64, Error> {
-        let partition = partition.into_inner();
-        let local = self.led_partition(partition, None)?;
-        let bounds = bounds(&local)?;
-        let out_of_range =
-            Error::OffsetOutOfRange { log_start: bounds.log_start, high_watermark: bounds.high_watermark };
-        // Only the machine can check the upper bound: a new leader may not have applied all entries yet.
-        if before < -1 {
-            return Err(out_of_range);
-        }
-        let hold = local.raft().partition(|machine| stream::mirror::retention_hold(machine.stream()));
-        let wanted = if before == -1 { bounds.high_watermark } else { before.min(bounds.high_watermark) };
-        if hold.is_some_and(|hold| wanted > hold.max(bounds.log_start)) {
-            let why = "a migration still needs these records: see `flotilla migrate status`";
-            return Err(Error::Unavailable(why.to_owned()));
-        }
-
-        let now_ms = self.clock.wall_ms();
-        let mut payloads = Vec::new();
-        // Retention moves the log start with the same entry, so an announcement keeps consumers from counting a loss.
-        if before == -1 || before > bounds.log_start {
-            let purge = stream::Command::Ledger(LedgerCommand::Purge { before: (before >= 0).then_some(before) });
-            let body = storage::codec::encode(&stream::Batch(vec![purge]));
-            payloads.push(Payload::command(Tag::StreamBatch, now_ms, body));
-        }
-        payloads.push(Payload::log_start(now_ms, before));
-
-        let proposed = local.raft().propose(payloads);
-        let outcomes = tokio::time::timeout(DEADLINE, proposed).await.map_err(|_| Error::Timeout)?;
-        match outcomes.into_iter().next_back() {
-            Some(Ok(proposed)) => match proposed.reply {
-                Reply::LogStart(log_start) => Ok(log_start),
-                Reply::Dead(DeadReason::LogStartOutOfRange { .. }) => Err(out_of_range),
-                other => Err(Error::Unavailable(format!("unexpected reply {other:?}"))),
-            },
-            Some(Err(ProposeError::NotLeader { leader } | ProposeError::Lost { leader })) => {
-                Err(self.rejection(partition, Refused::NotLeader(leader)))
-            }
-            Some(Err(error)) => Err(Error::Unavailable(error.to_string())),
-            None => Err(Error::Unavailable("the partition returned no result for the request".to_owned())),
-        }
     }
 }
 

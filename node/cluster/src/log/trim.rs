@@ -7,8 +7,8 @@ use node_peer::peer::rejection::RemoteError;
 use parking_lot::Mutex;
 
 use super::Log;
+use super::delete_records::move_log_start;
 use crate::PartitionRef;
-use crate::access::Permit;
 
 /// For compaction's next look: the offset up to which each log could not be trimmed for its unsettled messages.
 pub(super) type Unfinished = Mutex<BTreeMap<GroupId, i64>>;
@@ -30,7 +30,7 @@ impl Log {
             return Ok(0);
         }
         let partition = PartitionRef { topic: local.placement().id, index: local.placement().index };
-        let moved_to = self.delete_records(Permit::node(partition), wanted).await.map_err(RemoteError::failed)?;
+        let moved_to = move_log_start(self, partition, wanted).await.map_err(RemoteError::failed)?;
         Ok(moved_to.abs_diff(start))
     }
 }

@@ -2,9 +2,8 @@
 use model::NodeId;
 use model::config::THREE_FOR_TWO;
 use model::controller::image::Configs;
-use model::controller::topology::check_retention;
 use model::controller::{Command, ConfigResource};
-use node_cluster::access::{Guarded, Run};
+use node_cluster::access::Guarded;
 use node_cluster::outcome;
 use wire::kafka::{ErrorCode, Str};
 
@@ -49,27 +48,17 @@ pub(super) type Asked<A> = ((i8, String), A);
 
 /// Changes several resources with one command; `change` builds each resource's part of it. Returns the type, name and
 /// rejection, if any, of each resource in request order.
-pub(super) async fn alter<A, T: Guarded + Clone>(
+pub(super) async fn alter<A, T: Guarded>(
     call: &Call,
     asked: Vec<Asked<A>>,
     change: impl Fn(ConfigResource, A) -> Result<T, KafkaError>,
-    command: impl Fn(Vec<T>) -> Command,
+    command: impl FnOnce(Vec<T>) -> Command,
 ) -> Vec<(i8, Str, Option<KafkaError>)> {
     let names: Vec<(i8, Str)> = asked.iter().map(|((kind, name), _)| (*kind, name.clone().into())).collect();
-    let topics: Vec<&str> = names.iter().filter(|(kind, _)| *kind == TOPIC).map(|(_, name)| name.as_str()).collect();
-    // Without the controller, the change itself fails too.
-    let _or_the_known_protection = call.handles().cluster.settings().learn_protection(&topics).await;
-
     let items = reject_twice(asked, |(kind, name)| format!("Duplicate resource '{name}' of type {kind} in request."));
     let items = items.into_iter().map(|item| {
         let ((kind, name), asked) = item?;
-        let change = change(resource(kind, &name)?, asked)?;
-        if let Err(protected) = check_retention(&call.handles().image(), &command(vec![change.clone()])) {
-            // Only a client that may change the topic learns of its protection.
-            call.authorize(Run, change)?;
-            return Err(control::rejection(protected));
-        }
-        Ok(change)
+        change(resource(kind, &name)?, asked)
     });
     let items: Vec<Result<T, KafkaError>> = items.collect();
     let results = control::each(call, DEFAULT_TIMEOUT, items, command, outcome::each).await;

@@ -7,7 +7,7 @@ use model::controller::security::{Operation, SecurityChange};
 use model::controller::{self, Command, Outcome};
 use node_base::retry::Retry;
 use node_cluster::SecurityError;
-use node_cluster::access::{self, Guarded, Rate, Run};
+use node_cluster::access::{self, Guarded, Permit, Rate, Run};
 use tokio::time::{Instant, timeout};
 use wire::kafka::ErrorCode;
 
@@ -109,12 +109,7 @@ async fn propose<R>(
     call.note_change(
         command.permissions(Operation::All, &call.handles().image()).iter().map(|permission| &permission.resource),
     );
-    let reply = match timeout(
-        request_timeout,
-        call.handles().cluster.metadata().control_throttled(&call.caller, command),
-    )
-    .await
-    {
+    let reply = match timeout(request_timeout, run(call, command)).await {
         Ok(reply) => reply.map_err(|error| Verb::Control.rejection(&error))?,
         Err(_elapsed) => {
             let why = match call.throttle_time_ms(Rate::Mutate) {
@@ -128,6 +123,16 @@ async fn propose<R>(
     call.handles().cluster.metadata().await_on_all_nodes(reply.version).await;
     let results = results(reply.outcome).map_err(|_| mismatch())?;
     Ok(results.into_iter().map(|result| result.map_err(rejection)).collect())
+}
+
+/// Passes a command to its entry point in the cluster crate.
+async fn run(call: &Call, command: Permit<Run, Command>) -> Result<controller::Reply, node_cluster::Error> {
+    let cluster = &call.handles().cluster;
+    if matches!(*command, Command::AlterConfigs(_) | Command::IncrementalAlterConfigs(_)) {
+        Box::pin(cluster.settings().alter_configs(command)).await
+    } else {
+        cluster.metadata().control_throttled(&call.caller, command).await
+    }
 }
 
 /// Waits, as Kafka does, until Metadata here names a leader for every partition of the created or grown topics. A topic

@@ -2,8 +2,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use model::controller::topology::LogOperation;
 use node_cluster::access::Delete;
+use node_cluster::log::DeleteRecordsError;
 use tokio::time::timeout;
 use wire::kafka::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsTopic, DeleteRecordsTopicResult,
@@ -53,21 +53,9 @@ async fn answer_partition(
 
 async fn delete(call: &Call, topic: &Str, asked: &DeleteRecordsPartition) -> Result<i64, ErrorCode> {
     let partition = partition_of(call, Delete, topic, asked.partition_index)?;
-    if asked.offset < -1 {
-        return Err(ErrorCode::OffsetOutOfRange);
-    }
-    if model::controller::internal::is_internal(topic.as_str()) {
-        return Err(ErrorCode::InvalidTopic);
-    }
-    let learned = call.handles().cluster.settings().learn_protection(&[topic.as_str()]).await;
-    learned.map_err(|_| ErrorCode::RequestTimedOut)?;
-    let image = call.handles().image();
-    if image.queue_of_topic(partition.topic).is_some_and(|log| !image.allows(log, LogOperation::KafkaTrim)) {
-        return Err(ErrorCode::PolicyViolation);
-    }
-    let node = Some(call.handles().node_id());
-    if image.topic_by_id(partition.topic).is_some_and(|topic| !image.configs().cleans_up_by("delete", topic, node)) {
-        return Err(ErrorCode::PolicyViolation);
-    }
-    call.handles().log.delete_records(partition, asked.offset).await.map_err(|error| Verb::Append.code(&error))
+    call.handles().log.delete_records(partition, asked.offset).await.map_err(|error| match error {
+        DeleteRecordsError::Internal => ErrorCode::InvalidTopic,
+        DeleteRecordsError::Protected(_) | DeleteRecordsError::CleanupPolicy => ErrorCode::PolicyViolation,
+        DeleteRecordsError::Log(error) => Verb::Append.code(&error),
+    })
 }

@@ -42,7 +42,7 @@ pub struct Plan {
     pub stream_limits: Vec<Step>,
     /// Sorted by kind.
     pub steps: Vec<Step>,
-    /// For the topics of new queues and streams, whose names the controller chooses.
+    /// For the topics of new queues and streams, whose names the controller chooses, and of unused protected streams.
     pub new_log_configs: Vec<(TopicId, Vec<ConfigOp>)>,
 }
 
@@ -66,7 +66,7 @@ impl Plan {
         let (denies, permissions): (Vec<_>, Vec<_>) = self.security.into_iter().partition(is_deny);
 
         commit_security(handles, caller, denies).await?;
-        commit_configs(handles, caller, self.configs).await?;
+        commit_configs(handles, caller, self.configs, Protection::Applies).await?;
         commit_steps(handles, caller, &self.stream_limits).await?;
         commit_steps(handles, caller, &self.steps).await?;
         commit_quotas(handles, caller, self.quotas).await?;
@@ -82,7 +82,7 @@ impl Plan {
             let topic = image.topic_by_id(id).ok_or_else(replaced)?;
             changes.push(IncrementalChange { resource: ConfigResource::Topic(topic.name.clone()), ops });
         }
-        commit_configs(handles, caller, changes).await?;
+        commit_configs(handles, caller, changes, Protection::FirstConfigs).await?;
         commit_steps(handles, caller, &routes).await?;
         handles.cluster.metadata().await_on_all_nodes(handles.image().version).await;
         Ok(())
@@ -128,17 +128,30 @@ async fn commit_quotas(handles: &NodeHandles, caller: &Caller, changes: Vec<Quot
     Ok(())
 }
 
+/// Whether a seal or `deny_purge` forbids a shorter retention.
+#[derive(Clone, Copy)]
+enum Protection {
+    Applies,
+    /// A protected stream can get its first retention from a manifest (ADR 080).
+    FirstConfigs,
+}
+
 async fn commit_configs(
     handles: &NodeHandles,
     caller: &Caller,
     changes: Vec<IncrementalChange>,
+    protection: Protection,
 ) -> Result<(), Rejection> {
     if changes.is_empty() {
         return Ok(());
     }
     let actions: Vec<String> = changes.iter().map(|one| format!("apply the configs of {}", one.resource)).collect();
     let permit = handles.access.authorize(caller, Run, alter_configs(changes))?;
-    accepted(handles.cluster.metadata().control(permit).await?.outcome)?;
+    let reply = match protection {
+        Protection::Applies => Box::pin(handles.cluster.settings().alter_configs(permit)).await?,
+        Protection::FirstConfigs => handles.cluster.metadata().control(permit).await?,
+    };
+    accepted(reply.outcome)?;
     for action in actions {
         handles.access.note_change(caller, action);
     }

@@ -157,10 +157,18 @@ pub async fn plan_log_configs(planner: &mut Planner<'_>, entry: &Entry<'_>, name
         planner.plan.new_log_configs.push((topic.id, change.ops));
         return Ok(());
     }
+
+    // The commit checks the protection too, but a dry run must report it.
+    let command = alter_configs(vec![change.clone()]);
+    let protection = check_retention(&planner.original, &command);
     if Box::pin(is_unused(planner.handles, &planner.original, &topic)).await {
-        accepted(alter_configs(vec![change.clone()]).try_on(&mut planner.baseline))?;
+        accepted(command.try_on(&mut planner.baseline))?;
+        if protection.is_err() {
+            planner.plan.new_log_configs.push((topic.id, change.ops));
+            return Ok(());
+        }
     } else {
-        check_retention(&planner.original, &alter_configs(vec![change.clone()]))?;
+        protection?;
     }
     planner.plan.configs.push(change);
     Ok(())
