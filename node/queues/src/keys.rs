@@ -12,7 +12,8 @@
 //! SET NX are a single conditional append. Any other change of a key is a compare-and-swap: it reads the key from a
 //! leader that a quorum has confirmed, and then names the record that it has read
 //! (`node/delivery/src/stream/gateway/keyed.rs`).
-//! If another client changed the key in between, the change starts again.
+//! If another client changed the key in between, the change starts again. `opening.rs` finds or creates the stream of
+//! XADD and MKSTREAM.
 //!
 //! # Failover
 //! This module keeps no state, and the stream gateway resends requests to the new leader. A change starts again with a
@@ -20,6 +21,7 @@
 //! waits for the log of strings, and thus does not depend on that log's leader.
 mod deadlines;
 mod listing;
+mod opening;
 mod values;
 
 use futures::future::try_join_all;
@@ -102,30 +104,6 @@ impl Keys {
         keys.retain(|key| self.access.may(caller, operation, &StringKey(key)));
         let found = self.find_strings(&keys, false).await?;
         if found.iter().any(Option::is_some) { Err(KeyError::WrongType) } else { Ok(()) }
-    }
-
-    /// Makes `log` a Redis stream if it is an automatically created topic that never had a record (XADD, MKSTREAM). The
-    /// topic stays if a string has its name, because the stream would hide the string from DEL and EXPIRE. The caller
-    /// must look the key up again, since another client may have changed the topic's kind too.
-    pub async fn adopt_unused_topic(&self, caller: &Caller, log: &StreamHandle) -> Result<(), KeyError> {
-        let logs = self.queues.streams();
-        if logs.may_be_unused_topic(log)
-            && logs.confirm_unused(log).await?
-            && !self.gains_by_adoption(caller, log)
-            && self.find_string(log.name(), false).await?.is_none()
-        {
-            logs.adopt(caller, log).await?;
-        }
-        Ok(())
-    }
-
-    /// Whether an ACL for the streams of `/` would give the caller a permission that it lacks on `topic`. The caller
-    /// must not gain access to the records that Kafka producers write later.
-    fn gains_by_adoption(&self, caller: &Caller, topic: &StreamHandle) -> bool {
-        let key = StringKey(topic.name());
-        [Operation::Read, Operation::Write, Operation::Delete]
-            .into_iter()
-            .any(|operation| self.access.may(caller, operation, &key) && !self.access.may(caller, operation, topic))
     }
 
     /// Resolves and authorizes the key of a command that changes either a stream or a string (DEL, EXPIRE). Returns

@@ -13,7 +13,7 @@ use model::GroupId;
 use model::controller::security::Operation;
 use model::planted::{self, Bug};
 use node_base::metrics::ApiLabel;
-use node_cluster::access::{Read, Write};
+use node_cluster::access::Read;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use wire::resp::{Command, Keys, Kind, Reply, Verb};
@@ -334,14 +334,11 @@ impl<'a> Pipeline<'a> {
         self.is_halted |= job.is_in_exec && is_denied_change;
     }
 
-    /// Sends an XADD on its way, unless it must run alone: to create its key, to adopt an unused topic, to follow XADDs
-    /// that went to an earlier stream of that key, or to be rejected.
+    /// Sends an XADD on its way, unless it must run alone: to open its stream, to follow XADDs that went to an earlier
+    /// stream of that key, or to be rejected.
     fn append(&mut self, job: &Job) -> Option<BoxFuture<'a, Result<Reply>>> {
         let add = (job.command.verb == Verb::XAdd).then(|| append::Add::parse(job.arguments()))?.ok()?;
-        let stream = self.client.stream(Write, add.key).ok()?;
-        if self.client.queues().streams().may_be_unused_topic(&stream) {
-            return None;
-        }
+        let stream = self.client.keys().ready_stream(&self.client.caller(), add.key)?;
         if *self.logs.entry(add.key.to_owned()).or_insert(stream.group()) != stream.group() {
             return None;
         }

@@ -231,8 +231,7 @@ async fn a_user_gains_no_permission_by_making_an_automatic_topic_a_redis_stream(
 
     let handles = node.handles();
     let kind_after_adoption = async || {
-        let log = handles.queues.streams().get("orders").unwrap().unwrap();
-        handles.keys.adopt_unused_topic(&bob(&node), &log).await.unwrap();
+        handles.keys.open_stream(&bob(&node), node::access::Write, "orders", false).await.unwrap();
         let image = handles.image();
         image.kind_of(image.topic("orders").unwrap())
     };

@@ -199,33 +199,25 @@ fn wanted_id(word: &[u8]) -> Result<WantedId> {
 
 pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
     let add = Add::parse(words)?;
-    let mut has_tried_adoption = false;
     for _ in 0..LOOKUPS_MAX {
-        let found = client.find(Write, add.key)?;
+        // A command that will be denied must not create its key.
         if add.trimming.keep.is_some() {
+            client.find(Write, add.key)?;
             client.find(Delete, add.key)?;
         }
-        match found {
-            None if !add.may_create => return Ok(Reply::Null),
-            None => client.queues().streams().create(&client.caller(), add.key).await?,
-            Some(topic) if !has_tried_adoption && client.queues().streams().may_be_unused_topic(&topic) => {
-                Box::pin(client.keys().adopt_unused_topic(&client.caller(), &topic)).await?;
-                has_tried_adoption = true;
+        let opened = client.keys().open_stream(&client.caller(), Write, add.key, add.may_create).await?;
+        let stream = match opened {
+            Some(stream) => stream,
+            None if add.may_create => continue,
+            None => return Ok(Reply::Null),
+        };
+
+        let added = add.begin(client, &stream, &mut None)?;
+        match added.await {
+            Err(Failure::NoKey) => {
+                client.delivery().queues().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;
             }
-            Some(stream) => {
-                let logs = client.queues().streams();
-                let added = match add.begin(client, &stream, &mut None) {
-                    // Another client has made the topic a stream since the lookup.
-                    Err(_) if stream.queue().is_partition() && logs.redis_stream(add.key).is_some() => continue,
-                    begun => begun?,
-                };
-                match added.await {
-                    Err(Failure::NoKey) => {
-                        client.delivery().queues().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;
-                    }
-                    added => return added,
-                }
-            }
+            added => return added,
         }
     }
     Err(deleted_again())

@@ -63,13 +63,13 @@ pub async fn create(client: &Client, words: Words<'_>) -> Result<Reply> {
 async fn create_at(client: &Client, place: &Place<'_>) -> Result<Reply> {
     if place.makes_stream {
         let caller = client.caller();
-        if client.find(Read, place.key)?.is_none() {
+        // A command that will be denied must not create its key.
+        if client.find(Read, place.key)?.is_some() {
+            client.group(Read, place.key, place.group)?;
+        } else {
             client.access().authorize(&caller, Read, Resource::group(place.group).in_vhost(DEFAULT_VHOST))?;
-            client.queues().streams().create(&caller, place.key).await?;
         }
-        // The creation also succeeds if a Kafka client has just created the topic.
-        let cursor = client.group(Read, place.key, place.group)?;
-        Box::pin(client.keys().adopt_unused_topic(&caller, &cursor.stream)).await?;
+        client.keys().open_stream(&caller, Read, place.key, true).await?;
     }
     let (cursor, start) = place.find(client).await?;
     client.delivery().consumers().open_group(&cursor, start).await?;

@@ -12,7 +12,7 @@ use super::{KeyError, StreamLogs};
 
 impl StreamLogs {
     /// Whether `log` is an automatically created topic that, as far as this node knows, never had a record.
-    pub fn may_be_unused_topic(&self, log: &StreamHandle) -> bool {
+    pub(crate) fn may_be_unused_topic(&self, log: &StreamHandle) -> bool {
         let topic = log.queue().topic;
         log.queue().is_partition()
             && self.cluster.image().streams().is_adoptable(topic)
