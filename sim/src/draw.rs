@@ -64,6 +64,10 @@ pub enum Workload {
     Mirror,
     /// In a run with `log`, the batches of a further producer overtake each other after a failure.
     Overtaking,
+    /// In a run with `queues`, a Kafka producer writes to a further queue, whose limits come from a policy.
+    QueueRules,
+    /// In a run with `redis`, one stream begins as an automatically created topic.
+    Adoption,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -72,7 +76,7 @@ impl Workload {
     /// How many of a hundred seeds draw the workload.
     fn percent(self) -> u64 {
         match self {
-            Self::Deposed | Self::Grants | Self::Mirror | Self::Overtaking => 100,
+            Self::Deposed | Self::Grants | Self::Mirror | Self::Overtaking | Self::QueueRules | Self::Adoption => 100,
             Self::Log => 75,
             Self::Backups => 60,
             Self::Table | Self::Admins | Self::Groups | Self::Queues | Self::Transactions => 50,
@@ -168,6 +172,12 @@ pub fn of(seed: u64) -> Workloads {
     if !drawn.contains(&Workload::Logins) {
         drawn.remove(&Workload::Grants);
     }
+    if !drawn.contains(&Workload::Queues) {
+        drawn.remove(&Workload::QueueRules);
+    }
+    if !drawn.contains(&Workload::Redis) {
+        drawn.remove(&Workload::Adoption);
+    }
     if keeps_a_link_cut(seed) {
         drawn.insert(Workload::Probes);
     }
@@ -204,6 +214,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Backups | Workload::Deposed | Workload::Restores | Workload::Grants | Workload::Locks => false,
         Workload::Transactions | Workload::Shares | Workload::Archive | Workload::Quotas => false,
         Workload::DiskQuota | Workload::Mirror | Workload::Overtaking => false,
+        Workload::QueueRules | Workload::Adoption => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

@@ -120,7 +120,7 @@ pub async fn run(
         tasks.spawn_local(nats::run(seed, calls.clone(), history.clone()));
     }
     if has(Workload::Redis) {
-        tasks.spawn_local(streams::run(seed, calls.clone(), history.clone()));
+        tasks.spawn_local(streams::run(seed, has(Workload::Adoption), calls.clone(), history.clone()));
     }
     if has(Workload::Locks) {
         tasks.spawn_local(locks::run(seed, history.clone()));
@@ -130,7 +130,7 @@ pub async fn run(
     }
     create_topics(nodes, &workloads).await;
     if has(Workload::Queues) {
-        queues::prepare(seed, nodes, &history).await;
+        queues::prepare(seed, nodes, has(Workload::QueueRules), &calls, &history).await;
     }
     history.borrow_mut().tell(now(), "the topics exist");
 
@@ -155,11 +155,13 @@ pub async fn run(
                 tasks.spawn_local(streams::restores::run(seed, calls.clone(), history.clone()));
             }
             Workload::Overtaking if has(Workload::Log) => spawn_overtaking(nodes, &history, &mut tasks),
+            Workload::QueueRules if has(Workload::Queues) => queues::limited::spawn(nodes, &history, &mut tasks),
             Workload::DiskQuota => drop(tasks.spawn_local(disk_quota::run(calls.clone(), history.clone()))),
             Workload::Mirror => drop(tasks.spawn_local(mirror::run(seed, calls.clone(), history.clone()))),
             Workload::Quotas => drop(tasks.spawn_local(quotas::run(seed, calls.clone(), history.clone()))),
             Workload::Redis | Workload::Nats | Workload::Locks | Workload::Transactions | Workload::Shares => {}
             Workload::Backups | Workload::Deposed | Workload::Grants | Workload::Archive | Workload::Overtaking => {}
+            Workload::QueueRules | Workload::Adoption => {}
         }
     }
     while let Some(ended) = tasks.join_next().await {

@@ -4,6 +4,7 @@
 
 pub mod client;
 mod consume;
+pub mod limited;
 pub mod log;
 mod publish;
 
@@ -18,6 +19,7 @@ use wire::amqp::{Table, TableBuilder, Value};
 
 use super::{SharedHistory, admin, now};
 use crate::history::queues::Kind;
+use crate::operator::ServiceCalls;
 use crate::plan::{DEAD_LETTERS, workload_end};
 use client::{Connection, short};
 
@@ -72,13 +74,17 @@ pub fn kinds_of(seed: u64) -> Vec<Kind> {
     KINDS.sample(&mut rng, PLAYED).copied().collect()
 }
 
-/// Makes the queues of this seed, through any node.
-pub async fn prepare(seed: u64, nodes: u32, history: &SharedHistory) {
+/// Makes the queues of this seed, through any node. `has_limited` adds the queue of [`limited`].
+pub async fn prepare(seed: u64, nodes: u32, has_limited: bool, calls: &ServiceCalls, history: &SharedHistory) {
     // The checkers read the whole logs, so settled messages must not give way on a full disk.
     admin::configure_cluster(nodes, &[("log.retention.ms", "-1".to_owned())]).await;
 
     let mut rng = SmallRng::seed_from_u64(seed ^ 0xDEC1);
     let mut kinds = kinds_of(seed);
+    if has_limited {
+        limited::set_policy(calls).await;
+        kinds.push(limited::KIND);
+    }
     if kinds.iter().any(|kind| kind.has_dead_letters) {
         kinds.push(DEAD);
     }
@@ -105,7 +111,7 @@ async fn declare(kind: Kind, node: u32) -> anyhow::Result<()> {
 fn arguments(kind: &Kind) -> wire::amqp::Result<Table> {
     let number = |value: u64| Value::I64(i64::try_from(value).unwrap_or(i64::MAX));
     let mut table = TableBuilder::default();
-    if let Some(max) = kind.failures_max {
+    if let Some(max) = kind.failures_max.filter(|_| kind.name != limited::KIND.name) {
         table = table.put("x-delivery-limit", &number(max.into()));
     }
     if kind.has_dead_letters {

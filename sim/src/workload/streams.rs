@@ -3,6 +3,7 @@
 //! stream's limit. In the end, a Kafka consumer reads the stream.
 //! `moves`, `trims` and `invoices` play on streams of their own beside it.
 
+mod adoption;
 pub mod channels;
 pub mod client;
 mod consume;
@@ -63,15 +64,16 @@ fn writing_end() -> Duration {
     heal_time() + GRACE
 }
 
-pub async fn run(seed: u64, calls: ServiceCalls, history: SharedHistory) {
+/// With `adopts`, the stream of `trims` begins as an automatically created topic.
+pub async fn run(seed: u64, adopts: bool, calls: ServiceCalls, history: SharedHistory) {
     let limit = limit_of(seed);
     history.borrow_mut().streams.stream.spared = (limit != Limit::None).then_some(SPARED);
     history.borrow_mut().streams.is_played = true;
     let _judged_by_the_checkers =
-        timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, limit, calls, history))).await;
+        timeout(GIVE_UP.saturating_sub(now()), Box::pin(play(seed, limit, adopts, calls, history))).await;
 }
 
-async fn play(seed: u64, limit: Limit, calls: ServiceCalls, history: SharedHistory) {
+async fn play(seed: u64, limit: Limit, adopts: bool, calls: ServiceCalls, history: SharedHistory) {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x57E4);
     let of_queue = SmallRng::seed_from_u64(rng.random());
     let mut client = || Client::new(history.clone(), SmallRng::seed_from_u64(rng.random()));
@@ -85,7 +87,15 @@ async fn play(seed: u64, limit: Limit, calls: ServiceCalls, history: SharedHisto
     ];
     endless.extend([LIMITED, LIMITED, KEYED, KEYED].map(|group| consume::consume(client(), group).boxed_local()));
     endless.push(moves::run([client(), client(), client()]).boxed_local());
-    endless.push(trims::run(client(), [client(), client(), client()]).boxed_local());
+    let mut writer = client();
+    let at_nodes = [client(), client(), client()];
+    let trimming = async move {
+        if adopts {
+            Box::pin(adoption::run(&mut writer, &calls)).await;
+        }
+        trims::run(writer, at_nodes).await;
+    };
+    endless.push(trimming.boxed_local());
     endless.push(invoices::run([client(), client(), client()]).boxed_local());
     let finishing = async {
         join_all([client(), client()].map(|writer| write::run(writer, limit))).await;

@@ -61,7 +61,11 @@ fn logged(record: &Record) -> Option<Logged> {
     let mut headers = record.headers.clone();
     let properties: Option<Bytes> =
         headers.find(|header| &*header.key == b"amqp.properties").and_then(|header| header.value);
-    let headers = RawProperties::from_bytes(properties?).ok()?.read().headers;
+    let headers = match properties {
+        Some(properties) => RawProperties::from_bytes(properties).ok()?.read().headers,
+        // A Kafka producer has written the record.
+        None => None,
+    };
     let death = headers.and_then(|headers| match headers.get("x-first-death-reason") {
         Some(Value::Str(reason)) => Some(String::from_utf8_lossy(&reason).into_owned()),
         _ => None,

@@ -8,8 +8,8 @@ use super::client::{Client, LogOf};
 use crate::history::streams::{Emptied, READER};
 use crate::workload::now;
 
-const SCRATCH: &str = "scratch";
-const SCRATCH_LOG: LogOf = |streams| &mut streams.scratch;
+pub(super) const SCRATCH: &str = "scratch";
+pub(super) const SCRATCH_LOG: LogOf = |streams| &mut streams.scratch;
 /// One for the client of each node.
 const GROUPS: [&str; 3] = ["first", "second", "third"];
 
