@@ -11,6 +11,8 @@ mod membership;
 mod migration_tests;
 mod parts;
 #[cfg(test)]
+mod queue_rule_tests;
+#[cfg(test)]
 mod quota_tests;
 mod recheck;
 #[cfg(test)]

@@ -41,4 +41,4 @@ mod token_bindings;
 mod topics;
 mod topology;
 mod v1;
-mod world;
+pub mod world;

@@ -1,4 +1,9 @@
 //! A queue's TTL and length limits apply to the records of Kafka producers.
+use std::time::Duration;
+
+use model::PartitionIndex;
+use node::cluster::PartitionRef;
+use tokio::time::timeout;
 use wire::amqp::Value;
 use wire::amqp::method::{Method, queue};
 use wire::compression::Compression;
@@ -6,8 +11,10 @@ use wire::kafka::ErrorCode;
 use wire::kafka::batch::BatchBuilder;
 
 use crate::amqp::frames::{Frames, listening, rules, short, start};
+use crate::cluster::world::{append, batch, request};
 use crate::kafka::fetch::TOPIC;
 use crate::kafka::transactions::clients::{GROUP, Producer, TV2, error};
+use crate::repeats::lossy::LossyCluster;
 use crate::support::node::{Node, coordinated, produce, produced, until};
 
 const OK: ErrorCode = ErrorCode::None;
@@ -131,4 +138,26 @@ async fn a_transaction_waits_for_consumers_but_not_for_itself() {
     assert_eq!(producer.commit().await, OK);
     await_count(node, TOPIC, 3).await;
     assert_eq!(count(node, DEAD).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_waits_while_the_followers_of_its_queue_may_only_be_late() {
+    let cluster = LossyCluster::start().await;
+    let limit = [("x-max-length", Value::I32(10)), ("x-overflow", Value::text("reject-publish"))];
+    Frames::channel(&cluster.nodes[0]).await.declare(TOPIC, rules(&limit)).await;
+    let all: Vec<_> = cluster.nodes.iter().map(Node::handles).collect();
+    let queue = all[0].queues.topology().queue("/", TOPIC).unwrap();
+    let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
+    append(&all, partition, "first").await;
+
+    let (index, _) = cluster.leader(queue.partition_group).await;
+    let leader = all[index];
+    let local = leader.router.local(queue.partition_group).unwrap();
+    cluster.silence_all_but(index);
+    until("the loss of the quorum", async || (!local.role().leads).then_some(())).await;
+
+    // On a busy machine, the followers may have elected another leader by now.
+    let outcome =
+        timeout(Duration::from_millis(200), leader.log.append(request(partition, vec![batch(&["held"])]))).await;
+    assert!(outcome.is_err() || !leader.router.may_still_lead(&local), "{outcome:?}");
 }

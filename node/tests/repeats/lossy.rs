@@ -1,5 +1,7 @@
-//! A cluster of three nodes in which a leader's response can be lost after the request has taken effect.
+//! A cluster of three nodes in which a leader's response can be lost after the request has taken effect, and in which
+//! followers can stop responding.
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -25,7 +27,10 @@ struct Loss {
 
 /// Forwards the connections of other nodes to one node's peer port.
 #[derive(Clone, Default)]
-struct Relay(Arc<Mutex<Option<Loss>>>);
+struct Relay {
+    loss: Arc<Mutex<Option<Loss>>>,
+    is_silent: Arc<AtomicBool>,
+}
 
 impl Relay {
     async fn run(self, address: SocketAddr, node: SocketAddr) {
@@ -48,7 +53,9 @@ impl Relay {
                 if count == 0 || self.loses() {
                     return Ok(());
                 }
-                to_caller.write_all(&buffer[..count]).await?;
+                if !self.is_silent.load(Ordering::Relaxed) {
+                    to_caller.write_all(&buffer[..count]).await?;
+                }
             }
         };
         tokio::select! {
@@ -58,7 +65,7 @@ impl Relay {
     }
 
     fn loses(&self) -> bool {
-        let mut loss = self.0.lock().unwrap();
+        let mut loss = self.loss.lock().unwrap();
         let Some(loss) = loss.as_mut().filter(|loss| *loss.leader.applied().borrow() > loss.applied) else {
             return false;
         };
@@ -90,8 +97,8 @@ impl LossyCluster {
         Self { nodes: nodes.await, relays }
     }
 
-    /// Runs `request` with a node that does not lead `group`, and loses the response to the request's first write.
-    pub async fn losing_response<T>(&self, group: GroupId, request: impl AsyncFnOnce(&Node) -> T) -> T {
+    /// Waits until `group` has a leader, and returns the index of its node and its replica.
+    pub async fn leader(&self, group: GroupId) -> (usize, raft::Group) {
         let led_by = |(index, node): (usize, &Node)| {
             let raft = node
                 .handles()
@@ -102,12 +109,24 @@ impl LossyCluster {
                 .find(|raft| raft.id() == group && raft.knows_end())?;
             Some((index, raft))
         };
-        let (index, leader) = until("a leader", async || self.nodes.iter().enumerate().find_map(led_by)).await;
+        until("a leader", async || self.nodes.iter().enumerate().find_map(led_by)).await
+    }
+
+    /// From here on, only the node with this index responds to other nodes. All nodes still send their heartbeats.
+    pub fn silence_all_but(&self, index: usize) {
+        for (other, relay) in self.relays.iter().enumerate() {
+            relay.is_silent.store(other != index, Ordering::Relaxed);
+        }
+    }
+
+    /// Runs `request` with a node that does not lead `group`, and loses the response to the request's first write.
+    pub async fn losing_response<T>(&self, group: GroupId, request: impl AsyncFnOnce(&Node) -> T) -> T {
+        let (index, leader) = self.leader(group).await;
         let applied = *leader.applied().borrow();
-        *self.relays[index].0.lock().unwrap() = Some(Loss { leader, applied, began: None });
+        *self.relays[index].loss.lock().unwrap() = Some(Loss { leader, applied, began: None });
 
         let response = request(&self.nodes[(index + 1) % 3]).await;
-        let loss = self.relays[index].0.lock().unwrap().take();
+        let loss = self.relays[index].loss.lock().unwrap().take();
         assert!(loss.is_some_and(|loss| loss.began.is_some()), "no response was lost");
         response
     }

@@ -1,6 +1,6 @@
 //! The requests that a node sends again, or must not, when their response is lost. The client gets the response of the
 //! first attempt, or an error that says that the outcome is unknown. `node_peer::rpc::log_requests` has the rules.
-mod lossy;
+pub mod lossy;
 
 use harness::nats::{Message, Nats};
 use model::GroupId;

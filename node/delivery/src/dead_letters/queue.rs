@@ -166,3 +166,42 @@ impl QueueOutbox<'_> {
 fn rejects_resolve(set: &AckSet) -> bool {
     set.bytes() >= CURSOR_BYTES_MAX && set.targets().any(|target| set.sendings(target).next().is_some())
 }
+
+#[cfg(test)]
+mod tests {
+    use model::At;
+    use model::cursor::ackset::{Chunk, Config, Key, Ranges, Row, Settlement, State, Value, Verdict};
+
+    use super::*;
+
+    const TARGET: CursorId = CursorId { group: GroupId(9), queue: CURSOR };
+
+    fn accepts(set: &mut AckSet, command: Command) -> bool {
+        set.apply(At { index: 1, term: 1, leader_ts: 0 }, command, &mut Vec::new()).is_ok()
+    }
+
+    #[test]
+    fn a_message_does_not_return_while_the_cursor_cannot_record_that() {
+        let state = State { next: 1 << 40, ..State::default() };
+        let config = Config { dead_letters: true, ..Config::default() };
+        let mut set = AckSet::from_rows([Row { key: Key::State, value: Some(Value::State(state, config)) }]).unwrap();
+        let rejection = Settlement { verdict: Verdict::Reject(Reason::Failed), ranges: Ranges::of([(0, 2)]) };
+        assert!(accepts(&mut set, Command::Settle(vec![rejection])));
+        assert!(accepts(&mut set, Command::Resolve { offset: 0, targets: vec![TARGET] }));
+        assert!(!rejects_resolve(&set));
+
+        // Bitmaps of 8 KiB fill the cursor.
+        let bitmap = Value::Chunk(Chunk::Bits(vec![0x5555_5555_5555_5555; 1_024]));
+        let chunks = i64::try_from(CURSOR_BYTES_MAX / 8_192).unwrap() + 1;
+        let bitmaps = (1..=chunks).map(|chunk| Row { key: Key::Done(chunk), value: Some(bitmap.clone()) });
+        let mut full = AckSet::from_rows(bitmaps.chain(set.rows())).unwrap();
+        let record_return = || Command::Resolve { offset: 1, targets: Vec::new() };
+        assert!(rejects_resolve(&full));
+        assert!(!accepts(&mut full, record_return()));
+
+        let through = full.sendings(TARGET).next().unwrap().number;
+        assert!(accepts(&mut full, Command::Sent { target: TARGET, through }));
+        assert!(!rejects_resolve(&full));
+        assert!(accepts(&mut full, record_return()));
+    }
+}
