@@ -1,8 +1,9 @@
 //! Decides when the cluster repairs or balances itself (ADR 075).
 //!
 //! A *repair* rebuilds the replicas of a node that stays down on other nodes. An automatic *rebalance* gives a new or
-//! returned node its share. Both copy data without an operator, so a wrong decision can overload a cluster that is
-//! already in trouble. Each therefore has *guards*: conditions under which it waits.
+//! returned node its share, or spreads partitions into a rack that has returned. Both copy data without an operator, so
+//! a wrong decision can overload a cluster that is already in trouble. Each therefore has *guards*: conditions under
+//! which it waits.
 //!
 //! [`Situation::decide`] is a pure function of the metadata and of what one node observes of the others. It returns
 //! either the operation to start, or the guard that prevents it. The controller's leader acts on the result, and any
@@ -13,7 +14,9 @@
 //! replicas or racks.
 
 mod rebalance;
+mod removal;
 mod repair;
+mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +27,9 @@ use crate::controller::{Image, Operation, OperationKind, OperationState};
 use crate::ids::NodeId;
 use crate::limits::CANCEL_HOLD_MS;
 use crate::planted::{self, Bug};
+
+pub use removal::Removal;
+pub use repair::repairs_of;
 
 /// The cluster configs of the automation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,12 +56,19 @@ impl Policy {
     pub fn settling_time(self) -> Duration {
         self.repair_after.min(Duration::from_secs(60))
     }
+
+    /// How long a node must stay up after a start before the delay of its repair begins again, or its repair is
+    /// cancelled. A node can load its replicas for minutes before it runs out of memory.
+    pub fn probation_time(self) -> Duration {
+        (self.repair_after / 2).min(Duration::from_secs(300))
+    }
 }
 
 /// What one node knows about another from heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// No node has heard the node for this long.
+    /// The node has been down for this long: no node hears it, or it keeps restarting. A return counts only once the
+    /// node has stayed up.
     Silent(Duration),
     /// Some node hears the node, or its replacement asks to join.
     Heard {
@@ -75,6 +88,8 @@ pub struct Observation {
     pub now_ms: i64,
     /// Every registered node.
     pub nodes: BTreeMap<NodeId, Presence>,
+    /// The nodes that are heard again after an outage, but have not stayed up yet.
+    pub on_probation: BTreeSet<NodeId>,
     /// How long the controller has had a leader, apart from short elections.
     pub controller_led_for: Duration,
     /// Whether some nodes support other formats than the rest, as during a rolling upgrade.
@@ -88,7 +103,7 @@ pub struct Observation {
 pub enum Task {
     /// A repair of the replicas of this node, which is down.
     Repair(NodeId),
-    /// A rebalance for these new or returned nodes.
+    /// A rebalance for these new or returned nodes, or for the nodes of racks that have too few replicas.
     Rebalance(BTreeSet<NodeId>),
 }
 
@@ -107,6 +122,8 @@ pub enum Guard {
     Delay(Duration),
     /// The controller recently had no leader, so the delay of the repair has begun again, and ends after this time.
     ControllerInterrupted(Duration),
+    /// The node that is being repaired has returned, and the repair is cancelled if the node stays up.
+    Returned(NodeId),
     /// These other nodes are down too, or have only just returned.
     MassFailure(Vec<NodeId>),
     /// An operator has drained or decommissioned this node.
@@ -128,7 +145,7 @@ pub enum Guard {
 /// What the automation does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// There is nothing to repair, and no node waits for its share.
+    /// There is nothing to repair or to spread, and no node waits for its share.
     Idle,
     Wait(Task, Guard),
     /// The task passes its guards. Decide again with the sizes and disks, which are expensive to collect.
@@ -137,8 +154,8 @@ pub enum Decision {
     Start(Task, Vec<Move>),
     /// Cancel the automatic rebalance with this id, because the node needs a repair.
     Preempt(u64, NodeId),
-    /// Cancel the repair with this id, because its node has returned or is being replaced. The remaining copies could
-    /// take hours, and would keep the replacement from joining and later repairs from starting.
+    /// Cancel the repair with this id, because its node has returned and stayed up, or is being replaced. The remaining
+    /// copies could take hours, and would keep the replacement from joining and later repairs from starting.
     Abandon(u64, NodeId),
     /// The automatic operation with this id is in progress.
     Running(u64),
@@ -170,15 +187,24 @@ impl<'a> Situation<'a> {
         if let Some(repair) = running
             && let OperationKind::Repair(node) = repair.kind
             && self.silence(node).is_none()
+            && !self.seen.on_probation.contains(&node)
             && !planted::is(Bug::RepairOutlivesOutage)
         {
             return Decision::Abandon(repair.id, node);
         }
 
         match (running, self.decide_repair(fleet)) {
+            (Some(running), _) if running.kind != OperationKind::AutomaticRebalance => Decision::Running(running.id),
+            // The replicas that a repair has left behind are reported, but do not hold up a rebalance.
+            (_, Some(Decision::Wait(Task::Repair(node), guard))) if self.has_repair_ended(node) => {
+                let rebalance = running.map_or_else(|| self.decide_rebalance(fleet), |one| Decision::Running(one.id));
+                match rebalance {
+                    Decision::Idle | Decision::Wait(..) => Decision::Wait(Task::Repair(node), guard),
+                    work => work,
+                }
+            }
             (None, Some(repair)) => repair,
             (None, None) => self.decide_rebalance(fleet),
-            (Some(running), _) if running.kind != OperationKind::AutomaticRebalance => Decision::Running(running.id),
             (Some(rebalance), Some(Decision::Start(Task::Repair(node), _))) => Decision::Preempt(rebalance.id, node),
             (Some(_), Some(repair)) => repair,
             (Some(rebalance), None) => Decision::Running(rebalance.id),
@@ -196,12 +222,18 @@ impl<'a> Situation<'a> {
         }
     }
 
-    /// How long no node has heard `node`, or `None` if it is heard.
+    /// How long `node` has been down, or `None` if it is not [`Presence::Silent`].
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
         match self.seen.nodes.get(&node)? {
             Presence::Silent(time) => Some(*time),
             Presence::Heard { .. } => None,
         }
+    }
+
+    /// Whether a fault of `node` makes the automation wait. That is not so if the node has no replicas, or if it is
+    /// lost and its repair has ended.
+    pub fn depends_on(&self, node: NodeId) -> bool {
+        self.image.is_used(node) && !self.has_repair_ended(node)
     }
 
     fn check_enabled(&self) -> Result<(), Guard> {

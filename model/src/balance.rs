@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, PartitionIndex};
 
-pub use automatic::{plan_automatic, plan_repair};
+pub use automatic::{plan_automatic, plan_repair, plan_spread};
 pub use leaving::{Departure, Loss, plan_departure};
 pub use racks::RackLayout;
 pub use replication::{Growth, plan_growth, plan_replication};

@@ -129,6 +129,9 @@ pub const CANCEL_HOLD_MS: i64 = 3_600_000;
 pub const TRAFFIC_HOLD_MS: i64 = 3_600_000;
 /// The used share of a disk beyond which an automatic rebalance does not fill it.
 pub const REBALANCE_DISK_PERCENT_MAX: u8 = 80;
+/// The used share of a disk at which a repair stops. The rest is left to clients, because a disk that reaches its
+/// reserve blocks the publishers of all nodes.
+pub const REPAIR_DISK_PERCENT_MAX: u8 = 85;
 /// The used share of a disk above which new partitions prefer other nodes, and missing replicas are not added.
 pub const PLACEMENT_DISK_PERCENT_MAX: u8 = 85;
 /// How long an operation waits for a silent target node. Longer than a restart or a reboot, after which a copy

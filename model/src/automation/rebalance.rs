@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Decision, Guard, Presence, Restraint, Situation, Task};
-use crate::balance::{self, Fleet, Move, Why};
+use crate::balance::{self, Fleet, Move, Plan, Why};
 use crate::controller::{Operation, OperationKind};
 use crate::ids::NodeId;
 use crate::planted::{self, Bug};
@@ -13,12 +13,12 @@ use crate::planted::{self, Bug};
 impl Situation<'_> {
     pub(super) fn decide_rebalance(&self, fleet: Option<&Fleet>) -> Decision {
         let newcomers = self.healthy_newcomers();
-        let Some(youngest) = newcomers.values().copied().min() else { return Decision::Idle };
+        let Some(youngest) = newcomers.values().copied().min() else { return self.decide_spread(fleet) };
         let nodes: BTreeSet<NodeId> = newcomers.into_keys().collect();
 
         let planned = match (self.check_rebalance_start(youngest), fleet) {
             (Ok(()), None) => return Decision::NeedsFleet(Task::Rebalance(nodes)),
-            (Ok(()), Some(fleet)) => self.plan_rebalance(fleet, &nodes),
+            (Ok(()), Some(fleet)) => self.plan_rebalance(fleet, &nodes, balance::plan_automatic),
             (Err(guard), _) => Err(guard),
         };
         match planned {
@@ -63,7 +63,7 @@ impl Situation<'_> {
     }
 
     /// Nodes that join together share one plan, so the delay counts from the `youngest` of them.
-    fn check_rebalance_start(&self, youngest: Duration) -> Result<(), Guard> {
+    pub(super) fn check_rebalance_start(&self, youngest: Duration) -> Result<(), Guard> {
         self.check_enabled()?;
         self.check_hold(self.image.automation().rebalance_cancelled_ms)?;
         if youngest < self.policy.rebalance_after && !planted::is(Bug::RebalanceWithoutDelay) {
@@ -74,15 +74,15 @@ impl Situation<'_> {
         self.manual_operations().next().map_or(Ok(()), |operation| Err(Guard::ManualOperation(operation.id)))
     }
 
-    /// Checks that no upgrade is in progress, and that every node is healthy and in service. Nodes without replicas do
-    /// not count, so that a lost node does not prevent rebalances once it is repaired.
+    /// Checks that no upgrade is in progress, and that every node is healthy and in service. A lost node does not
+    /// count once its repair has ended.
     fn check_calm(&self) -> Result<(), Guard> {
         self.check_upgrade()?;
         for node in self.seen.nodes.keys() {
             if self.image.duty(*node).is_some() && self.image.is_used(*node) {
                 return Err(Guard::Maintenance(*node));
             }
-            if !self.is_healthy(*node) && self.image.is_used(*node) && !planted::is(Bug::RebalanceBesideUnhealthyNode) {
+            if !self.is_healthy(*node) && self.depends_on(*node) && !planted::is(Bug::RebalanceBesideUnhealthyNode) {
                 return Err(Guard::Unhealthy(*node));
             }
         }
@@ -93,24 +93,38 @@ impl Situation<'_> {
         matches!(self.seen.nodes.get(&node), Some(Presence::Heard { healthy_for: Some(_), .. }))
     }
 
-    fn plan_rebalance(&self, fleet: &Fleet, newcomers: &BTreeSet<NodeId>) -> Result<Vec<Move>, Guard> {
+    pub(super) fn plan_rebalance(
+        &self,
+        fleet: &Fleet,
+        newcomers: &BTreeSet<NodeId>,
+        planner: fn(&Fleet) -> Plan,
+    ) -> Result<Vec<Move>, Guard> {
         if let Some(node) = newcomers.iter().find(|node| fleet.nodes.get(node).is_none_or(|carrier| !carrier.takes)) {
             return Err(Guard::Unhealthy(*node));
         }
-        let is_settled =
-            fleet.pieces.iter().all(|piece| !piece.is_changing && piece.well.len() == piece.replicas.len());
+
+        // A partition that a repair has left on a lost node cannot get in sync. It stays where it is.
+        let mut fleet = fleet.clone();
+        let lost: Vec<NodeId> = self.silent_nodes().filter(|node| self.has_repair_ended(*node)).collect();
+        let mut is_settled = true;
+        for piece in &mut fleet.pieces {
+            if piece.replicas.iter().any(|node| lost.contains(node)) {
+                piece.is_pinned = true;
+            } else {
+                is_settled &= !piece.is_changing && piece.well.len() == piece.replicas.len();
+            }
+        }
         if !is_settled && !planted::is(Bug::RebalanceBesideUnhealthyNode) {
             return Err(Guard::ReplicasUnsettled);
         }
 
         // An empty node that is slow or out of service gets nothing from this plan.
-        let mut fleet = fleet.clone();
         for (node, carrier) in &mut fleet.nodes {
             carrier.takes &= carrier.leads && self.is_healthy(*node);
         }
 
         // If only the disks prevent copies, the newcomers keep waiting until space is freed.
-        let plan = balance::plan_automatic(&fleet);
+        let plan = planner(&fleet);
         let lacks_space: Vec<_> = plan.stays.iter().filter(|stay| matches!(stay.why, Why::NoSpace(_))).collect();
         match lacks_space.first() {
             Some(stay) if plan.moves.iter().all(|one| one.targets().next().is_none()) => {

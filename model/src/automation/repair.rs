@@ -1,23 +1,34 @@
 //! The guards of a repair. A node that is down usually returns soon, and several that are down usually mean a fault of
 //! the network. A repair therefore needs one node, or one whole rack, that has been silent for `repair.after.ms` while
 //! the rest of the cluster worked.
+//!
+//! A repair can leave replicas behind, because they have no majority or no disk has room. It is repeated for them
+//! whenever a plan is possible, but its node is then a known loss, and no sign of a fault of the network.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Decision, Guard, Presence, Restraint, Situation, Task};
-use crate::balance::{self, Fleet};
-use crate::controller::OperationKind;
+use crate::balance::{self, Fleet, Why};
+use crate::controller::{Image, Operation, OperationKind, OperationState};
 use crate::ids::NodeId;
 use crate::planted::{self, Bug};
+
+/// The repairs of `node`, the latest first. Empty once a rebalance has given the node its share again.
+pub fn repairs_of(image: &Image, node: NodeId) -> impl Iterator<Item = &Operation> {
+    let lacks_share = image.automation().newcomers.contains(&node);
+    let operations = image.operations.values().rev().map(|operation| &**operation);
+    operations.filter(move |operation| lacks_share && operation.kind == OperationKind::Repair(node))
+}
 
 impl Situation<'_> {
     /// Returns the first repair that can start, or else why the first silent node's repair waits. `None` if no node
     /// that holds replicas is silent. The nodes of a lost rack are repaired one after the other.
     pub(super) fn decide_repair(&self, fleet: Option<&Fleet>) -> Option<Decision> {
         let mut first_wait = None;
-        let nodes = self.seen.nodes.keys().copied();
-        for node in nodes.filter(|node| self.silence(*node).is_some() && self.image.is_used(*node)) {
+        let mut nodes: Vec<NodeId> = self.silent_nodes().filter(|node| self.image.is_used(*node)).collect();
+        nodes.sort_by_cached_key(|node| self.has_repair_ended(*node));
+        for node in nodes {
             match (self.check_repair_start(node), fleet) {
                 (Ok(()), _) if planted::is(Bug::RepairNeverStarts) => {}
                 (Ok(()), None) => return Some(Decision::NeedsFleet(Task::Repair(node))),
@@ -31,9 +42,26 @@ impl Situation<'_> {
         first_wait
     }
 
+    pub(super) fn silent_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.seen.nodes.keys().copied().filter(move |node| self.silence(*node).is_some())
+    }
+
+    /// Whether `node` has been down for `repair.after.ms`, and its repair has done what it could. There is nothing to
+    /// do for a partition with fewer than three replicas, which has no majority without the node.
+    pub(super) fn has_repair_ended(&self, node: NodeId) -> bool {
+        if self.silence(node) < Some(self.policy.repair_after) || planted::is(Bug::RepairedNodeStillFails) {
+            return false;
+        }
+        let state = repairs_of(self.image, node).map(|repair| repair.state).find(|state| state.is_end());
+        matches!(state, Some(OperationState::Finished | OperationState::Failed))
+            || self.image.groups_of_node(node).all(|(_, _, partition)| partition.before().count() < 3)
+    }
+
     pub(super) fn repair_restraint(&self, node: NodeId) -> Option<Restraint> {
         if self.silence(node).is_none() {
-            return (!planted::is(Bug::RepairOutlivesOutage)).then_some(Restraint::Obsolete);
+            let is_on_probation = self.seen.on_probation.contains(&node);
+            let restraint = if is_on_probation { Restraint::Wait(Guard::Returned(node)) } else { Restraint::Obsolete };
+            return (!planted::is(Bug::RepairOutlivesOutage)).then_some(restraint);
         }
         match self.check_repair(node) {
             // A decommission has taken over the node's replicas, or the operator expects the node to return.
@@ -83,8 +111,8 @@ impl Situation<'_> {
         }
     }
 
-    /// Checks that no other node with replicas is down, unless its rack is lost together with `node`. A node that has
-    /// returned still counts as down for `settling_time`.
+    /// Checks that no other node with replicas is down, unless its repair has ended or its rack is lost together with
+    /// `node`. A node that has returned still counts as down for `settling_time`.
     fn check_single_failure(&self, node: NodeId, settling_time: Duration) -> Result<(), Guard> {
         let rack = self.rack_of(node);
         let mut rack_mates = self.seen.nodes.keys().filter(|other| self.rack_of(**other) == rack);
@@ -96,7 +124,7 @@ impl Situation<'_> {
                 Presence::Silent(_) => !(is_rack_lost && self.rack_of(*other) == rack),
                 Presence::Heard { working_for, .. } => *working_for < Some(settling_time),
             };
-            if is_down && self.image.is_used(*other) {
+            if is_down && self.depends_on(*other) {
                 down.push(*other);
             }
         }
@@ -132,7 +160,9 @@ impl Situation<'_> {
         }
 
         let plan = balance::plan_repair(&fleet, node);
-        let guard = match plan.stays.first() {
+        // Other health findings report a partition without a majority, but only this guard reports a lack of room.
+        let example = plan.stays.iter().min_by_key(|stay| stay.why == Why::NoMajority);
+        let guard = match example {
             _ if !plan.moves.is_empty() => return Decision::Start(Task::Repair(node), plan.moves),
             Some(stay) => Guard::NoPlan { count: plan.stays.len(), example: stay.clone() },
             None => Guard::ReplicasUnsettled,

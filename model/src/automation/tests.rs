@@ -1,9 +1,11 @@
 //! Decides on the metadata of a real controller machine. This file has the fixture, the policy, and the priority of a
 //! repair over a rebalance.
 
+mod leftovers;
 mod newcomers;
 mod rebalance;
 mod repair;
+mod spread;
 
 use super::*;
 use crate::balance::{Carrier, DiskSpace, Disks, Piece, Shortage, Why};
@@ -101,8 +103,13 @@ impl World {
 
     /// Creates the topic `t` on these nodes, without pins.
     fn topic(self, partitions: &[[u32; 3]]) -> Self {
+        self.named_topic("t", partitions)
+    }
+
+    /// The first letter of `name` must be unique.
+    fn named_topic<const REPLICAS: usize>(self, name: &str, partitions: &[[u32; REPLICAS]]) -> Self {
         let assignments = (0..).zip(partitions).map(|(index, on)| (index, nodes(on))).collect();
-        let topics = vec![NewTopic { assignments, ..NewTopic::named("t", TopicId([1; 16])) }];
+        let topics = vec![NewTopic { assignments, ..NewTopic::named(name, TopicId([name.as_bytes()[0]; 16])) }];
         let world = self.apply(Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false }));
         let pins = world.machine.image().automation().pins.clone();
         world.automate(Automate::Unpin(pins))
@@ -220,18 +227,20 @@ impl World {
                 .insert(*id, Carrier { rack: node.rack.clone(), takes: works(id), leaves, leads: duty.is_none() });
         }
 
-        for (index, partition) in (0..).map(PartitionIndex).zip(&image.topic("t").unwrap().partitions) {
-            let replicas: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
-            fleet.pieces.push(Piece {
-                topic: "t".to_owned(),
-                index,
-                bytes: PARTITION_BYTES,
-                well: replicas.iter().copied().filter(works).collect(),
-                replicas,
-                is_changing: partition.is_changing,
-                is_pinned: image.automation().pins.contains(&partition.group),
-                ..Piece::default()
-            });
+        for topic in image.topics.values() {
+            for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
+                let replicas: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
+                fleet.pieces.push(Piece {
+                    topic: topic.name.clone(),
+                    index,
+                    bytes: PARTITION_BYTES,
+                    well: replicas.iter().copied().filter(works).collect(),
+                    replicas,
+                    is_changing: partition.is_changing,
+                    is_pinned: image.automation().pins.contains(&partition.group),
+                    ..Piece::default()
+                });
+            }
         }
         fleet
     }

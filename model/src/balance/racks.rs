@@ -26,6 +26,13 @@ impl<'a> RackLayout<'a> {
         self.counts(members).into_values().map(|count| count * (count - 1) / 2).sum()
     }
 
+    /// Whether `members` are less crowded if `node` replaces a member from their fullest rack.
+    pub fn is_spread_better_with(&self, members: &[NodeId], node: NodeId) -> bool {
+        let counts = self.counts(members);
+        let in_same_rack = self.racks.get(&node).and_then(|rack| counts.get(rack)).copied().unwrap_or(0);
+        !members.contains(&node) && counts.values().any(|count| *count > in_same_rack + 1)
+    }
+
     /// The named racks without which `members` have no majority.
     pub fn critical(&self, members: &[NodeId]) -> Vec<&'a str> {
         let tolerated = tolerated_failures(members.len());

@@ -10,10 +10,12 @@
 //! retried in the next round. If an operation is cancelled or fails, the moves that are still copying are reverted.
 //!
 //! Before an automatic repair or rebalance starts further moves, the leader checks that its guards still hold.
-//! `observer` collects the facts for that, and `guards` has the messages that explain each guard.
+//! `observer` collects the facts for that, and `guards` has the messages that explain each guard. `disk_limit`
+//! stops the automatic copies to a disk that fills up.
 //!
 //! While no manual operation is running or paused, the controller's leader adds the replicas for which the cluster had
 //! too few nodes (`growth`).
+mod disk_limit;
 mod drain;
 mod growth;
 pub(crate) mod guards;
@@ -129,7 +131,9 @@ fn advice_for_stays(stays: &[Stay]) -> String {
         Why::NoPlace(_) => "Add a node to the rack. `--force` moves the replicas to fewer racks.",
         Why::Changing => "Wait for the moves that `flotilla operation ls` shows, or cancel them.",
         Why::NoSpace(_) => FREE_SPACE,
-        Why::NoMajority | Why::Down(_) => "Start the missing nodes. If they are lost, run `flotilla cluster recover`.",
+        Why::NoMajority | Why::Down(_) => {
+            "Start the missing nodes. If they are lost, run `flotilla cluster recover --lost IDS`."
+        }
     };
     Vec::from_iter(stays.iter().map(way).collect::<BTreeSet<_>>()).join(" ")
 }
@@ -338,6 +342,7 @@ impl Operations {
                 let advanced = match operation.kind {
                     _ if operation.state != OperationState::Running => continue,
                     OperationKind::Drain(node) => self.advance_drain(operation, node).await,
+                    kind if kind.is_automatic() => self.advance_within_disk_limit(&image, operation, &disks).await,
                     _ => self.advance(&image, operation, &mut scheduler).await,
                 };
                 // An error is expected, and not logged, if the rebalance, move, drain or decommission has ended

@@ -2,12 +2,15 @@
 use std::time::Duration;
 
 use model::config::{REBALANCE_AFTER, REPAIR_AFTER};
-use model::controller::{NewTopic, OperationKind};
+use model::controller::{NewTopic, OperationKind, OperationState};
 use model::{NodeId, PartitionIndex};
 use node::Node;
 use node::access::Caller;
 use node::cluster::{PartitionRef, Rebalancing, SettingsChange, random_topic_id};
 use node::handles::NodeHandles;
+use rand::SeedableRng;
+use rand::distr::{Alphanumeric, SampleString};
+use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::operations::{finished, join_fourth, nodes_of, operating};
@@ -58,6 +61,37 @@ async fn the_replicas_of_a_lost_node_are_rebuilt() {
         assert_eq!(placed, [1, 2, 3]);
         assert_eq!(read_all(&brokers, partition).await, [(0, "kept".to_owned())]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_stops_when_its_target_fills_up_and_follows_when_there_is_room() {
+    let world = World::new(4, 3);
+    let mut nodes = world.found().await;
+    let brokers: Vec<&NodeHandles> = nodes.iter().map(Node::handles).collect();
+    let partition = assigned_topic(&brokers, "t", 1).await[0];
+    // A new replica gets its first MiB at once, and may lack another MiB.
+    for _ in 0..8 {
+        append(&brokers, partition, &Alphanumeric.sample_string(&mut SmallRng::seed_from_u64(1), 900_000)).await;
+    }
+    let _fourth = join_fourth(&world, &nodes).await;
+    let third = nodes.pop().unwrap();
+    let handles = nodes[0].handles();
+    let throttle = [("leader.replication.throttled.rate".to_owned(), "1000".to_owned())].into();
+    let change = SettingsChange { set: throttle, ..SettingsChange::default() };
+    handles.cluster.settings().change(&Caller::owner(), change).await.unwrap();
+    shorten(handles, REPAIR_AFTER).await;
+    third.kill().await;
+    eventually("the copy starts", || handles.image().is_used(NodeId(4))).await;
+
+    // The disk is 90% full, although it has much more free space than the reserve.
+    let disk = &world.disks[&4];
+    disk.set_reclaimable(disk.free_bytes() * 9, false);
+    let has_failed = || handles.image().operations.values().any(|repair| repair.state == OperationState::Failed);
+    eventually("the repair fails, and its copy is reverted", || has_failed() && !handles.image().is_used(NodeId(4)))
+        .await;
+
+    disk.set_reclaimable(0, false);
+    eventually("the copy starts again", || handles.image().is_used(NodeId(4))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -48,6 +48,21 @@ async fn a_repair_is_reported_as_blocked_until_a_spare_node_joins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_advice_about_a_lost_node_with_single_replicas_is_accepted() {
+    let world = World::new(3, 3);
+    let mut nodes = world.found().await;
+    let brokers: Vec<&NodeHandles> = nodes.iter().map(Node::handles).collect();
+    topic(&brokers, "scratch", 3, 1).await;
+    let v1 = V1::of(&nodes[0]).await;
+    v1.expect(200, "POST /v1/configs", &json!({ "set": { "repair.after.ms": "1000" } })).await;
+    nodes.pop().unwrap().kill().await;
+
+    let report = v1.until("/v1/automation", |report| report["guard"] == "no_plan").await;
+    assert!(report["advice"].as_str().unwrap().ends_with("run `flotilla cluster recover --lost 3`."), "{report}");
+    v1.expect(200, "POST /v1/cluster/recover", &json!({ "lost": [3], "dry_run": true })).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_manual_rebalance_lists_the_pins_that_it_overrides() {
     let world = World::new(4, 3);
     let nodes = with_topic(&world, 4).await;

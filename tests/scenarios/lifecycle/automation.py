@@ -96,7 +96,7 @@ def rolling_restart_copies_nothing() -> None:
 
 @scenario
 def flapping_node_copies_nothing() -> None:
-    """Each outage is shorter than `repair.after.ms`, but together they are longer."""
+    """Each outage is shorter than `repair.after.ms`, but together they are longer. The node stays up in between."""
     cluster = OpenCluster()
     process = cluster.processes[5]
     guards = []
@@ -109,6 +109,8 @@ def flapping_node_copies_nothing() -> None:
         guards.append(cluster.await_guard(5, "delay", "mass_failure"))
         come_back()
         until("node 5 is heard again", lambda: cluster.api("automation")["task"] != "repair", interval_s=0.1)
+        # A return counts after half of the delay, and the other nodes need time to notice it.
+        time.sleep(REPAIR_AFTER_S / 2 + 3)
     assert guards[-1] == "delay", guards
     cluster.assert_nothing_was_copied()
 

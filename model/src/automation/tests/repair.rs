@@ -74,8 +74,8 @@ fn a_repair_needs_a_majority_in_sync_and_a_ready_node_with_space() {
     let unready = world.decide_with(|fleet| fleet.nodes.get_mut(&NodeId(4)).unwrap().takes = false);
     assert_eq!(unready, waits(no_plan(Why::NoNode(NodeId(1)))));
 
-    assert_eq!(world.decide_with_free_mib(109), waits(no_plan(no_space(109, 10))));
-    assert_eq!(world.decide_with_free_mib(110), starts());
+    assert_eq!(world.decide_with_free_mib(249), waits(no_plan(no_space(249, 150))));
+    assert_eq!(world.decide_with_free_mib(250), starts());
 }
 
 #[test]
@@ -157,4 +157,12 @@ fn a_running_repair_obeys_its_guards_and_stops_when_its_node_returns() {
             (Decision::Abandon(1, NodeId(1)), Some(Restraint::Obsolete))
         );
     }
+}
+
+#[test]
+fn a_running_repair_waits_until_its_node_has_stayed_up() {
+    let mut world = World::with_lost_node().start().seeing(1, healthy(1));
+    world.seen.on_probation.insert(NodeId(1));
+    assert_eq!(world.decide(), Decision::Running(1));
+    assert_eq!(world.restraint(), Some(Restraint::Wait(Guard::Returned(NodeId(1)))));
 }

@@ -82,7 +82,7 @@ fn a_repair_names_only_the_replicas_of_the_lost_node_that_stay() {
 }
 
 #[test]
-fn only_an_automatic_rebalance_stops_at_80_percent_of_a_disk() {
+fn an_automatic_rebalance_stops_at_80_percent_of_a_disk_and_a_repair_at_85() {
     let with_free = |free_mib| Fleet {
         disks: disks(&[(4, sized(free_mib, 1_000))]),
         ..fleet(&[None; 4], &[(100 * MIB, &[1, 2, 3][..]); 10])
@@ -91,7 +91,10 @@ fn only_an_automatic_rebalance_stops_at_80_percent_of_a_disk() {
     assert_eq!(fourth(plan_automatic(&with_free(499))), (2, Some(70)));
     assert_eq!(fourth(plan_automatic(&with_free(500))), (3, Some(80)));
     assert_eq!(fourth(plan(&with_free(500))), (4, Some(90)));
-    assert_eq!(fourth(plan_repair(&without(with_free(500), NodeId(1)), NodeId(1))), (4, Some(90)));
+    let repair = |free_mib| plan_repair(&without(with_free(free_mib), NodeId(1)), NodeId(1));
+    assert_eq!(fourth(repair(549)), (3, Some(75)));
+    assert_eq!(fourth(repair(550)), (4, Some(85)));
+    assert_eq!(repair(550).stays.len(), 6);
 
     let limit = Shortage { reserve_bytes: 200 * MIB, ..shortage(4, 400, 500) };
     assert_eq!(plan_automatic(&with_free(500)).shortages(), [limit]);

@@ -36,7 +36,7 @@ pub struct AutomationReport {
     /// The id of the automatic operation that is running or paused.
     pub operation: Option<u64>,
     /// Why the task waits: `disabled`, `cancelled`, `failed`, `paused`, `delay`, `controller_interrupted`,
-    /// `mass_failure`, `maintenance`, `upgrade`, `no_spare_node`, `unhealthy_node`, `replicas_unsettled`,
+    /// `returned`, `mass_failure`, `maintenance`, `upgrade`, `no_spare_node`, `unhealthy_node`, `replicas_unsettled`,
     /// `manual_operation` or `no_plan`.
     pub guard: Option<String>,
     /// The time until the guard ends, if only time must pass.
@@ -97,7 +97,7 @@ impl AutomationReport {
         report.guard = Some(guards::name(&guard).to_owned());
         report.remaining_ms = guards::remaining(&guard).map(|time| time.as_millis() as u64);
         report.message = format!("{subject} waits because {}", guards::reason(&guard));
-        report.advice = guards::advice(&guard, image.nodes.len());
+        report.advice = guards::advice(&guard, situation, image.nodes.len());
         report
     }
 

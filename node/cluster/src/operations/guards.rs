@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::NodeId;
-use model::automation::Guard;
+use model::automation::{Guard, Removal, Situation};
 use model::balance::Why;
 use node_base::config::units::rounded_duration;
 
@@ -16,6 +16,7 @@ pub(crate) fn name(guard: &Guard) -> &'static str {
         Guard::Paused(_) => "paused",
         Guard::Delay(_) => "delay",
         Guard::ControllerInterrupted(_) => "controller_interrupted",
+        Guard::Returned(_) => "returned",
         Guard::MassFailure(_) => "mass_failure",
         Guard::Maintenance(_) => "maintenance",
         Guard::Upgrade => "upgrade",
@@ -39,6 +40,7 @@ pub(crate) fn reason(guard: &Guard) -> String {
         Guard::ControllerInterrupted(_) => {
             "its delay began again when this node started or the controller regained a leader".to_owned()
         }
+        Guard::Returned(node) => format!("node {node} has only just returned"),
         Guard::MassFailure(others) if others.len() == 1 => {
             format!("{} is down too, or has only just returned", nodes(others.iter().copied()))
         }
@@ -71,7 +73,7 @@ pub(crate) fn remaining(guard: &Guard) -> Option<Duration> {
 }
 
 /// Advises the operator on a waiting automatic repair or rebalance. `registered` is the cluster's number of nodes.
-pub(crate) fn advice(guard: &Guard, registered: usize) -> String {
+pub(crate) fn advice(guard: &Guard, situation: &Situation, registered: usize) -> String {
     let advice = match guard {
         Guard::Disabled => "Run `flotilla automation enable`.",
         Guard::Cancelled(time) => {
@@ -85,14 +87,16 @@ pub(crate) fn advice(guard: &Guard, registered: usize) -> String {
         }
         Guard::Paused(id) => return format!("Run `flotilla operation resume {id}`."),
         Guard::Delay(time) | Guard::ControllerInterrupted(time) => return format!("It starts in {}.", about(*time)),
+        Guard::Returned(_) => "It is cancelled if the node stays up, and continues if the node fails again.",
         Guard::MassFailure(_) => {
-            "Several failures at once usually mean a fault of the network. Start the nodes, or fix the network. If a \
-             node is lost for good, run `flotilla node decommission` for it."
+            let first =
+                "Several failures at once usually mean a fault of the network. Start the nodes, or fix the network.";
+            return with_removal(first, situation.removal());
         }
         Guard::Maintenance(node) => {
             return format!("Finish the maintenance of node {node}, or run `flotilla node undrain {node}`.");
         }
-        Guard::Upgrade => "Finish the upgrade. If a node is lost for good, run `flotilla node decommission` for it.",
+        Guard::Upgrade => return with_removal("Finish the upgrade.", situation.removal()),
         Guard::NoSpareNode if registered == 3 => "With a fourth node, the cluster would rebuild these replicas there.",
         Guard::NoSpareNode => "With one more node, the cluster would rebuild these replicas there.",
         Guard::Unhealthy(_) => "Resolve the other findings of `flotilla cluster health`.",
@@ -100,17 +104,38 @@ pub(crate) fn advice(guard: &Guard, registered: usize) -> String {
         Guard::ManualOperation(_) => "It starts when that operation has ended.",
         Guard::NoPlan { example, .. } => match example.why {
             Why::NoSpace(_) => {
-                "Add disk space or a node, or delete data. An automatic rebalance leaves 20% of each disk free."
+                "Add disk space or a node, or delete data. The copies then start automatically. A repair leaves 15% of \
+                 each disk free, and a rebalance 20%."
             }
             Why::NoPlace(_) => "Add a node in the lost node's rack, or in a new rack.",
             Why::NoNode(_) => "Add a node, or raise `limits.partitions_max` if the nodes have reached it.",
             Why::Changing => "Resume or cancel the operations that `flotilla operation ls` shows.",
             Why::NoMajority | Why::Down(_) => {
-                "Start the missing nodes. If they are lost for good, run `flotilla cluster recover`."
+                return with_removal("Start the missing nodes, or delete these topics.", Some(situation.recovery()));
             }
         },
     };
     advice.to_owned()
+}
+
+/// Adds to the advice `first` how to give up the nodes that are down.
+fn with_removal(first: &str, removal: Option<Removal>) -> String {
+    match removal {
+        None => first.to_owned(),
+        Some(Removal::Decommission { node, is_forced }) => {
+            let force = if is_forced { " --force" } else { "" };
+            format!(
+                "{first} If node {node} is lost for good, and the other disks have room for its replicas, run \
+                 `flotilla node decommission {node}{force}`."
+            )
+        }
+        Some(Removal::Recovery(lost)) => {
+            let ids = Vec::from_iter(lost.iter().map(NodeId::to_string)).join(",");
+            let verb = if lost.len() == 1 { "is" } else { "are" };
+            let lost = nodes(lost.into_iter());
+            format!("{first} If {lost} {verb} lost for good, run `flotilla cluster recover --lost {ids}`.")
+        }
+    }
 }
 
 /// Formats node ids for a message, such as `node 4` or `nodes 4, 5`.

@@ -3,18 +3,21 @@
 //!
 //! Every node keeps this history in memory, so that a new leader of the controller need not wait for
 //! `repair.after.ms` again. After a restart, all times count from zero, which only delays the automation.
-use std::collections::BTreeMap;
+mod attendance;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::NodeId;
-use model::automation::{Observation, Presence};
+use model::automation::{Observation, Policy, Presence, Situation};
 use model::controller::{Image, Node};
 use model::limits::REBALANCE_DISK_PERCENT_MAX;
 use model::planted::{self, Bug};
+use model::{NodeId, StoreId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::attendance::{Attendance, Sample};
 use crate::{Base, Metadata};
 
 /// If the controller has no leader for this long, or this process is paused for this long, the delay before an
@@ -44,6 +47,8 @@ struct LedPeriod {
 #[derive(Default)]
 struct History {
     nodes: BTreeMap<NodeId, Streak>,
+    /// By data directory, so that a new or replaced node does not inherit an earlier outage.
+    attendance: BTreeMap<StoreId, Attendance>,
     controller: Option<LedPeriod>,
 }
 
@@ -66,9 +71,21 @@ impl Observer {
         let now = Instant::now();
         let mut history = self.history.lock();
         history.nodes.retain(|node, _| image.nodes.contains_key(node));
+        let mut earlier = std::mem::take(&mut history.attendance);
+        let policy = Policy::of(image);
         let mut nodes = BTreeMap::new();
-        for node in image.nodes.keys().copied() {
-            nodes.insert(node, self.presence(node, history.nodes.entry(node).or_default()));
+        let mut on_probation = BTreeSet::new();
+        for node in image.nodes.values() {
+            let mut attendance = earlier.remove(&node.store).unwrap_or_else(|| Attendance::new(now));
+            let unbroken = self.presence(node.id, history.nodes.entry(node.id).or_default());
+            attendance.record(self.sample(node.id, unbroken, now), policy);
+
+            let down_for = attendance.down_for(now, policy);
+            if down_for.is_none() && attendance.is_absent() {
+                on_probation.insert(node.id);
+            }
+            nodes.insert(node.id, down_for.map_or(unbroken, Presence::Silent));
+            history.attendance.insert(node.store, attendance);
         }
 
         let unbroken = history.controller.filter(|period| now - period.last_seen < ELECTION_TIME);
@@ -77,24 +94,46 @@ impl Observer {
             None => unbroken,
         };
 
+        let mut disks = self.base.disk_spaces();
+        disks.retain(|_, disk| disk.used_percent() > Some(REBALANCE_DISK_PERCENT_MAX));
+        let seen = Observation {
+            now_ms: self.base.clock.wall_ms(),
+            nodes,
+            on_probation,
+            controller_led_for: history.controller.map_or(Duration::ZERO, |period| now - period.began),
+            is_upgrading: false,
+            full_disks: disks.into_keys().collect(),
+        };
+        Observation { is_upgrading: self.is_upgrading(image, &seen), ..seen }
+    }
+
+    fn is_upgrading(&self, image: &Image, seen: &Observation) -> bool {
         let directory = self.base.peers.directory();
         // A lost node that is repaired but not removed keeps its old release forever.
-        let matters = |node: NodeId| self.base.is_alive(node) || image.is_used(node);
+        let matters = |node: NodeId| self.base.is_alive(node) || Situation::new(image, seen).depends_on(node);
         let is_different = |node: &Node| {
             directory.formats_of(node.id, node.store).is_some_and(|formats| formats != directory.formats())
         };
-        let mut disks = self.base.disk_spaces();
-        disks.retain(|_, disk| disk.used_percent() > Some(REBALANCE_DISK_PERCENT_MAX));
-        Observation {
-            now_ms: self.base.clock.wall_ms(),
-            nodes,
-            controller_led_for: history.controller.map_or(Duration::ZERO, |period| now - period.began),
-            is_upgrading: image.nodes.values().any(|node| is_different(node) && matters(node.id)),
-            full_disks: disks.into_keys().collect(),
+        image.nodes.values().any(|node| is_different(node) && matters(node.id))
+    }
+
+    fn sample(&self, node: NodeId, unbroken: Presence, at: Instant) -> Sample {
+        Sample {
+            at,
+            boot: self.base.router.heard_last(node),
+            silence: if let Presence::Silent(silence) = unbroken { Some(silence) } else { None },
+            is_being_replaced: self.replacement_asked_ago(node).is_some_and(|ago| ago < JOIN_REQUEST_TIME),
+            // First the witnesses must miss the node, and then this node must miss their reports of it.
+            detection_time: 2 * self.base.config.raft.node_dead_after,
         }
     }
 
-    /// How long a node has been down or healthy. A few missed heartbeats do not count, as busy nodes often miss some.
+    fn replacement_asked_ago(&self, node: NodeId) -> Option<Duration> {
+        self.metadata.replacement_asked_ago(node).filter(|_| !planted::is(Bug::RepairIgnoresReplacement))
+    }
+
+    /// How long a node has been silent or healthy without a break. A few missed heartbeats are no break in its health,
+    /// as busy nodes often miss some.
     fn presence(&self, node: NodeId, streak: &mut Streak) -> Presence {
         let router = &self.base.router;
         let boot = router.heard_last(node);
@@ -110,8 +149,7 @@ impl Observer {
         streak.working_since = works.then(|| streak.working_since.unwrap_or_else(Instant::now));
         streak.healthy_since = is_healthy.then(|| streak.healthy_since.unwrap_or_else(Instant::now));
 
-        let asked_ago =
-            self.metadata.replacement_asked_ago(node).filter(|_| !planted::is(Bug::RepairIgnoresReplacement));
+        let asked_ago = self.replacement_asked_ago(node);
         match router.silence(node) {
             Some(silence) if asked_ago.is_none_or(|ago| ago >= JOIN_REQUEST_TIME) => {
                 Presence::Silent(asked_ago.map_or(silence, |ago| ago.min(silence)))

@@ -6,7 +6,7 @@ mod voters;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::automation::Policy;
+use model::automation::{Policy, repairs_of};
 use model::controller::{Image, STORAGE_VERSION};
 use model::{GroupId, ReplicaId};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -123,7 +123,10 @@ pub(super) fn publish_image(context: &Context, image: Arc<Image>) {
 
 fn fitness(group: &raft::Group, router: &Router, image: &Image, replica: ReplicaId) -> Fitness {
     let node = replica.node();
-    if voters::is_automatic(image) && router.silence(node) >= Some(Policy::of(image).settling_time()) {
+    // A node in a crash loop is never silent for long, but its replicas are repaired.
+    let is_lost = router.silence(node) >= Some(Policy::of(image).settling_time())
+        || (router.is_down(node) && repairs_of(image, node).next().is_some());
+    if voters::is_automatic(image) && is_lost {
         return Fitness::Lost;
     }
 

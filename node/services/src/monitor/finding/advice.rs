@@ -75,7 +75,7 @@ impl Finding {
 }
 
 const NO_MAJORITY_ADVICE: &str = "Start the unreachable nodes, or fix the network. Until then, most writes fail. If \
-                                  the nodes are lost for good, run `flotilla cluster recover`.";
+                                  the nodes are lost for good, run `flotilla cluster recover --lost IDS`.";
 
 const CERTIFICATE_ADVICE: &str = "Renew the files in `tls.certificate` and `tls.key`. To replace the cluster's \
                                   built-in CA, run `flotilla tls rotate`.";
@@ -91,13 +91,14 @@ const STRINGS_ADVICE: &str =
     "To replicate Redis strings, run `flotilla partition move redis:strings 0 --to 1,2,3` with the ids of three nodes.";
 
 const ONE_REPLICA_ADVICE: &str = "A topic with one replica is unavailable while its node is down, and is lost with \
-                                  that node's disk. If the cluster has at least three nodes, run `flotilla topic \
-                                  raise-replicas` to give every topic three replicas.";
+                                  that node's disk. While that node and at least two others are running, run \
+                                  `flotilla topic raise-replicas` to give every topic three replicas.";
 
 fn leaderless_advice(pinning_groups: &[String]) -> String {
     let advice = "These partitions are unavailable, and their consumer lag and queue length are unknown. Start the \
                   nodes that `flotilla topic describe` lists as their replicas. If those nodes are lost for good, \
-                  or their replicas are quarantined, run `flotilla cluster recover`.";
+                  run `flotilla cluster recover --lost IDS`. If their replicas are quarantined, run that command \
+                  without `--lost`.";
     let groups = match pinning_groups {
         [] => return advice.to_owned(),
         [group] => format!("share group {group} has"),
