@@ -16,6 +16,7 @@ mod machines;
 mod operator;
 mod perform;
 pub mod recipes;
+mod repair_obstacles;
 mod rules;
 mod runbook;
 pub mod scenarios;

@@ -156,6 +156,15 @@ pub enum Action {
     FillDisk {
         node: u32,
     },
+    /// For a while, other data leaves each disk only this much room below the limit of a repair.
+    CrowdDisks {
+        room_kib: u64,
+    },
+    /// For a while, the node dies just after each start, and its supervisor starts it again after `restart_ms`.
+    CrashLoop {
+        node: u32,
+        restart_ms: u64,
+    },
 }
 
 /// Why a node is unavailable.

@@ -2,6 +2,7 @@
 
 mod automatic_moves_safe;
 mod guards_hold;
+mod headroom_kept;
 pub mod impostors_rejected;
 pub mod intact_serves;
 pub mod leaderless_reported;
@@ -17,6 +18,7 @@ pub mod writes_survive;
 use super::world::{Exit, World};
 use automatic_moves_safe::AutomaticSteps;
 use guards_hold::GuardsHold;
+use headroom_kept::HeadroomKept;
 use intact_serves::IntactServes;
 use loss_repaired::LossRepaired;
 use plan_reached::PlanReached;
@@ -31,6 +33,7 @@ pub struct Observers {
     plans: PlanReached,
     steps: AutomaticSteps,
     guards: GuardsHold,
+    headroom: HeadroomKept,
     repairs: LossRepaired,
     voters: VotersKept,
 }
@@ -42,6 +45,7 @@ impl Observers {
         self.plans.look(world);
         let steps = self.steps.look(world);
         self.guards.look(world, &steps);
+        self.headroom.look(world, &steps);
         self.repairs.look(world);
         self.voters.look(world);
     }

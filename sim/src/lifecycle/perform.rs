@@ -13,7 +13,7 @@ use super::action::Action;
 use super::shared::{SharedWorld, run_all};
 use super::tuning::{ACTIONS_END, AFTERMATH, PRECONDITION_TIMEOUT};
 use super::world::World;
-use super::{machines, operator, rules, runbook};
+use super::{machines, operator, repair_obstacles, rules, runbook};
 use crate::fault::Fault;
 use crate::schedule::Act;
 
@@ -145,5 +145,9 @@ async fn carry_out(world: &SharedWorld, action: &Action, hosts: &[u32], duration
         Action::Split { ref nodes, ref from } => machines::split(world, nodes, from, length).await,
         Action::Upgrade { .. } => machines::upgrade(world, hosts[0], length).await,
         Action::FillDisk { node } => machines::fill_disk(world, node, length).await,
+        Action::CrowdDisks { room_kib } => repair_obstacles::crowd_disks(world, room_kib << 10, length).await,
+        Action::CrashLoop { restart_ms, .. } => {
+            repair_obstacles::crash_loop(world, hosts[0], Duration::from_millis(restart_ms), length).await
+        }
     }
 }

@@ -69,6 +69,7 @@ pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
         _ => {
             return repair_schedule(bug, seed)
                 .or_else(|| interrupted_repair_schedule(bug, seed))
+                .or_else(|| difficult_repair_schedule(bug, seed))
                 .or_else(|| rebalance_or_voter_schedule(bug, seed));
         }
     }
@@ -177,6 +178,29 @@ fn interrupted_repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
         _ => return None,
     }
     generator.then_for(AT_ONCE, 26_000..27_000, Action::Wait);
+    Some(generator.finish())
+}
+
+fn difficult_repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
+    let mut generator = automated(seed, if bug == Bug::RepairedNodeStillFails { 5 } else { 4 });
+    match bug {
+        Bug::RepairFillsDisk => {
+            // The nodes 1 and 4 share a rack, and one of them holds each ballast partition.
+            generator.layout.racks = 3;
+            generator.then_for(AT_ONCE, 16_000..17_000, Action::CrowdDisks { room_kib: 16 });
+            generator.then(1_000..1_500, Action::Lose { node: if seed.is_multiple_of(2) { 4 } else { 1 } });
+        }
+        Bug::RepairedNodeStillFails => {
+            generator.then(AT_ONCE, Action::Move { partition: 1, to: vec![5] });
+            generator.then(5_000..5_500, Action::Lose { node: 5 });
+            generator.then(20_000..21_000, Action::Lose { node: 4 });
+            generator.then_for(AT_ONCE, 29_000..30_000, Action::Wait);
+        }
+        Bug::EveryStartResetsDelay => {
+            generator.then_for(AT_ONCE, 42_000..43_000, Action::CrashLoop { node: 4, restart_ms: 2_500 });
+        }
+        _ => return None,
+    }
     Some(generator.finish())
 }
 

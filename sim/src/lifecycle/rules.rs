@@ -28,6 +28,8 @@ pub fn hosts_for(world: &World, action: &Action) -> Option<Vec<u32>> {
         Action::Wait | Action::Throttle | Action::PauseAutomation => (true, Vec::new()),
         Action::Split { .. } => (is_calm(world) && are_disks_intact(world), world.all_hosts().collect()),
         Action::FillDisk { node } => (world.host_of(node).is_some(), Vec::new()),
+        Action::CrowdDisks { .. } => (true, Vec::new()),
+        Action::CrashLoop { node, .. } => (true, vec![ready_host(world, node)?]),
         Action::Rebalance => (have_all_joined(world), Vec::new()),
         Action::Move { ref to, .. } => {
             (have_all_joined(world) && (to.len() >= 3 || are_disks_intact(world)), Vec::new())

@@ -3,6 +3,8 @@
 //!
 //! The generator only assumes that its actions succeed. An action for a node that does not exist is skipped in the run.
 
+mod repairs;
+
 use std::ops::{Range, RangeInclusive};
 
 use node_base::platform::formats::Formats;
@@ -236,6 +238,7 @@ pub fn schedule(seed: u64) -> Schedule {
     if generator.layout.founders == 1 && generator.last_id > 1 && generator.chance(60) {
         replace_first_disk(&mut generator);
     }
+    repairs::add(&mut generator);
     generator.finish()
 }
 
@@ -395,7 +398,7 @@ fn join_unattended(generator: &mut Generator) {
     generator.disturb_automation(node, generator.delays().rebalance_ms + 1_000);
 }
 
-/// A node is down most of the time, but never for as long as `repair.after.ms`.
+/// A node is down most of the time, but never for `repair.after.ms` without a break.
 fn flap(generator: &mut Generator) {
     let node = generator.any_node();
     for _ in 0..4 {

@@ -56,6 +56,8 @@ pub const RESERVE_BYTES: u64 = DISK_FREE_BYTES_MIN + DISK_FREE_BYTES_MIN / 4;
 /// The free space above the reserve, on a small disk and on an ordinary one.
 pub const SMALL_SPARE_KIB: Range<u64> = 16..400;
 pub const AMPLE_SPARE_KIB: u64 = 1 << 20;
+/// The share of a disk at which a repair must stop.
+pub const REPAIR_DISK_PERCENT: u8 = 85;
 /// A copy becomes an old copy when the original has synced this many more writes.
 pub const OLD_COPY_WRITES: u64 = 12;
 
@@ -99,5 +101,8 @@ pub const SILENCE_TOLERANCE: Duration = Duration::from_millis(1_500);
 pub const CONTROLLER_OUTAGE: Duration = Duration::from_secs(8);
 /// How long after `repair.after.ms` a repair may take to rebuild one more replica.
 pub const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
+/// How much longer that may take for a node in a crash loop, whose starts are samples of its outage, and to which
+/// requests are lost.
+pub const CRASH_LOOP_MARGIN: Duration = Duration::from_secs(10);
 /// How long a healthy cluster may take to add the replicas that its logs lack.
 pub const GROWTH_TIMEOUT: Duration = Duration::from_secs(30);

@@ -63,6 +63,7 @@ pub struct Host {
     pub claimed_by: Option<usize>,
     /// The last process exited before it was ready.
     pub has_failed_start: bool,
+    pub is_in_crash_loop: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -158,7 +159,14 @@ impl World {
         let mut hosts = Vec::new();
         for number in 1..=layout.spare_kib.len() as u32 {
             let machine = Machine::new(&mut sim, number, &network, disk::factory(&SimDisk::new(0)));
-            hosts.push(Host { machine, directory: None, run: None, claimed_by: None, has_failed_start: false });
+            hosts.push(Host {
+                machine,
+                directory: None,
+                run: None,
+                claimed_by: None,
+                has_failed_start: false,
+                is_in_crash_loop: false,
+            });
         }
         Self {
             sim,

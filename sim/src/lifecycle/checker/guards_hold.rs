@@ -1,18 +1,24 @@
 //! C9: the automation starts no operation and no move against one of its guards. In particular, no outage shorter than
-//! `repair.after.ms` copies anything, and a rebalance needs a new or returned node.
+//! `repair.after.ms` copies anything if the node then stays up, and a rebalance needs a new or returned node, unless it
+//! only spreads partitions across racks.
 //!
 //! The product learns of a change with a delay, so a step breaks this promise only if the *prohibition* that it ignores
 //! has held for [`REACTION_TIME`]. Nothing is judged for that long after a change of the controller's leader or the
 //! start of a process, because a command that was decided earlier may be committed then.
 
+mod absences;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::automation::Policy;
+use model::balance::{Move, RackLayout};
 use model::controller::{OperationKind, OperationState};
 use model::{GroupId, NodeId};
 
+use self::absences::Absences;
 use super::automatic_moves_safe::Step;
+use super::loss_repaired::has_only_stranded_replicas;
 use crate::lifecycle::tuning::{CONTROLLER_OUTAGE, POLL_INTERVAL, REACTION_TIME, SILENCE_TOLERANCE};
 use crate::lifecycle::world::World;
 
@@ -26,11 +32,11 @@ enum Prohibition {
     RebalanceCancelled,
     /// The controller was without a leader less than `repair.after.ms` ago.
     ControllerWasDown,
-    /// The node was heard less than `repair.after.ms` ago.
+    /// The node has been down for less than `repair.after.ms`.
     NotLost(NodeId),
     ReplacementWaits(NodeId),
     OutOfService(NodeId),
-    /// The node is silent, and holds replicas.
+    /// The node is silent and holds replicas, and its repair has not ended.
     Down(NodeId),
     /// The node's disk is more than 80% full.
     DiskFull(NodeId),
@@ -45,6 +51,7 @@ pub struct GuardsHold {
     prohibitions: BTreeMap<Prohibition, Duration>,
     /// When each host last heard a node, directly or through another node.
     last_heard: BTreeMap<u32, BTreeMap<NodeId, Duration>>,
+    absences: Absences,
     /// The host that leads the controller, and since when it has done so.
     leader: Option<(u32, Duration)>,
     /// When any node last knew a working leader of the controller.
@@ -93,12 +100,14 @@ impl GuardsHold {
             (OperationKind::Repair(lost), NotLost(node) | ReplacementWaits(node) | OutOfService(node)) => node == lost,
             (OperationKind::Repair(lost), Down(node)) => {
                 let mut rack_mates = world.image.nodes.keys().filter(|mate| rack(**mate) == rack(lost));
-                let is_rack_lost = rack_mates.all(|mate| self.silence(world, *mate) > Duration::ZERO);
+                let is_rack_lost = rack_mates.all(|mate| self.down_for(world, *mate) > Duration::ZERO);
                 node != lost && !(is_rack_lost && rack(node) == rack(lost))
             }
             (OperationKind::Repair(_), ControllerWasDown | RepairCancelled) => true,
             (OperationKind::AutomaticRebalance, Down(_) | RebalanceCancelled) => true,
-            (OperationKind::AutomaticRebalance, NoNewcomer) => is_new,
+            (OperationKind::AutomaticRebalance, NoNewcomer) => {
+                is_new && !step.operation.moves.iter().all(|one| spreads(world, one))
+            }
             (OperationKind::AutomaticRebalance, DiskFull(node)) => {
                 is_new && step.operation.moves.iter().any(|one| one.targets().any(|target| target == node))
             }
@@ -118,6 +127,7 @@ impl GuardsHold {
                 is_led |= handles.controller().is_some();
             });
         }
+        self.absences.follow(world, &hears);
         for (host, direct) in &hears {
             let witnesses = direct.iter().filter_map(|node| hears.get(&world.host_of(node.0)?));
             let heard = witnesses.flatten().chain(direct);
@@ -138,6 +148,10 @@ impl GuardsHold {
     fn silence(&self, world: &World, node: NodeId) -> Duration {
         let heard = self.leader.and_then(|(host, _)| self.last_heard.get(&host)?.get(&node));
         (world.now() - heard.copied().unwrap_or_default()).saturating_sub(POLL_INTERVAL)
+    }
+
+    fn down_for(&self, world: &World, node: NodeId) -> Duration {
+        self.absences.down_for(world.now(), node, self.silence(world, node))
     }
 
     fn follow_newcomers(&mut self, world: &World) {
@@ -187,20 +201,34 @@ impl GuardsHold {
         ];
         for node in image.nodes.keys().copied().filter(|_| self.leader.is_some()) {
             let silence = self.silence(world, node);
+            let is_lost = !is_within(self.down_for(world, node), policy.repair_after);
+            let is_given_up = is_lost && has_repair_ended(world, node);
             let host = world.host_of(node.0);
             let unready = host.filter(|_| !silence.is_zero()).and_then(|host| world.unready_reason(host));
             let disk = host.and_then(|host| world.handles(host)?.disk_space());
             facts.extend([
-                (Prohibition::NotLost(node), is_within(silence, policy.repair_after)),
+                (Prohibition::NotLost(node), !is_lost),
                 (
                     Prohibition::ReplacementWaits(node),
                     unready.is_some_and(|why| why.contains("still being moved away")),
                 ),
                 (Prohibition::OutOfService(node), image.duty(node).is_some()),
-                (Prohibition::Down(node), !silence.is_zero() && image.is_used(node)),
+                (Prohibition::Down(node), !silence.is_zero() && image.is_used(node) && !is_given_up),
                 (Prohibition::DiskFull(node), disk.and_then(|disk| disk.used_percent()) > Some(80)),
             ]);
         }
         facts.into_iter().filter(|(_, holds)| *holds).map(|(prohibition, _)| prohibition).collect()
     }
+}
+
+fn spreads(world: &World, one: &Move) -> bool {
+    let layout = RackLayout::new(world.image.nodes.values().map(|node| (node.id, node.rack.as_deref())));
+    layout.crowding(&one.to) < layout.crowding(&one.from)
+}
+
+fn has_repair_ended(world: &World, node: NodeId) -> bool {
+    let mut ended = world.image.operations.values().rev().filter(|operation| operation.state.is_end());
+    let last = ended.find(|operation| operation.kind == OperationKind::Repair(node));
+    last.is_some_and(|repair| matches!(repair.state, OperationState::Finished | OperationState::Failed))
+        || has_only_stranded_replicas(world, node)
 }
