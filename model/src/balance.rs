@@ -9,6 +9,7 @@
 //! The other plans prefer nodes with space, but cannot omit a copy. Their callers check [`Fleet::shortages`].
 
 mod automatic;
+mod candidates;
 mod leaders;
 mod leaving;
 mod racks;
@@ -368,9 +369,11 @@ impl<'a> Draft<'a> {
 
     /// Whether the replica of a piece on `from` may go to `to`.
     fn may_go(&self, place: usize, from: NodeId, to: NodeId) -> bool {
-        let nodes = &self.placed[place];
-        let free = !self.fixed.contains(&place) && self.is_free(place, to);
-        free && self.layout.spanned(&self.replaced(place, from, to)) >= self.layout.spanned(nodes)
+        !self.fixed.contains(&place) && self.is_free(place, to) && self.keeps_racks(place, from, to)
+    }
+
+    fn keeps_racks(&self, place: usize, from: NodeId, to: NodeId) -> bool {
+        self.layout.spanned(&self.replaced(place, from, to)) >= self.layout.spanned(&self.placed[place])
     }
 
     fn has_free_node(&self, place: usize) -> bool {

@@ -10,7 +10,7 @@ pub mod share;
 mod topic;
 mod transactions;
 
-pub use broker::{BROKER_KEYS, PRODUCER_ID_EXPIRATION, TRANSACTION_TIMEOUT_MAX};
+pub use broker::{BROKER_KEYS, PRODUCER_ID_EXPIRATION, THROTTLED_RATE, TRANSACTION_TIMEOUT_MAX};
 pub use group::{CLIENT_METRICS_KEYS, GROUP_KEYS};
 pub use hints::{BROKER_HINTS, HOURS_KEYS, REAUTH_KEY, UNKNOWN_BROKER_KEY};
 pub use own::{

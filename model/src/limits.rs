@@ -115,10 +115,15 @@ pub const PRODUCER_ID_BLOCK_MAX: i64 = 1_000_000;
 
 /// Moves of one operation: one controller entry must describe them all; what is left over is planned anew.
 pub const OPERATION_MOVES_MAX: usize = 10_000;
-/// Partitions that all manual operations together change at a time, so that their copies leave room for clients. The
+/// Large moves that all manual operations together run at a time, so that their copies leave room for clients. The
 /// automatic operation has the same limit for itself, so that neither kind can starve the other.
 pub const MOVES_AT_ONCE: usize = 8;
-/// Automatic copies that one node receives at a time. More would compete with its commits for the disk.
+/// Small moves that run beside those, likewise for each kind. A move takes about a second however little it copies, so
+/// a node receives thousands of nearly empty replicas within minutes.
+pub const SMALL_MOVES_AT_ONCE: usize = 64;
+/// The most that a small move copies. A new replica that lacks this much already counts as caught up.
+pub const SMALL_MOVE_BYTES_MAX: u64 = 1 << 20;
+/// Large automatic copies that one node receives at a time. More would compete with its commits for the disk.
 pub const AUTOMATIC_COPIES_PER_NODE: usize = 2;
 /// The rate at which one node sends automatic copies, unless a limit is configured. The node adds about twice the rate
 /// of the writes to the partitions that it is copying.

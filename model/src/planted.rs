@@ -200,7 +200,7 @@ bugs! {
     RebalanceFillsDisk = "an automatic rebalance fills a disk beyond 80%",
     RebalanceRepeats = "an automatic rebalance starts without a new node",
     PinIgnored = "an automatic rebalance moves a partition that an operator has placed",
-    AutomaticCopiesUnlimited = "a node receives any number of automatic copies at a time",
+    AutomaticCopiesUnlimited = "a node receives any number of large automatic copies at a time",
     CancelNotHeld = "the automation repeats at once what an operator has cancelled",
     AutomationIgnoresSwitch = "the automation moves replicas although it is disabled",
     LostVoterDropped = "a voter of the controller that stays down loses its seat although no node can take it",

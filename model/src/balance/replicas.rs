@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use super::candidates::{ByWeight, Candidates};
 use super::{Draft, Why};
 use crate::ids::NodeId;
 
@@ -21,13 +22,15 @@ impl Draft<'_> {
         let total_size: u64 = self.disk_sizes.values().sum();
         let shares: Shares =
             self.disk_sizes.iter().map(|(node, size)| (*node, total_weight * size / total_size)).collect();
-        while let Some((place, from, to)) = self.next_move(&shares, tolerance_percent) {
+        let mut candidates = Candidates::default();
+        while let Some((place, from, to)) = self.next_move(&mut candidates, &shares, tolerance_percent) {
             self.relocate(place, from, to);
+            candidates.update(self, place);
         }
 
         // If unlimited disks would allow a further move, the plan says which disk is too small.
         let disks = std::mem::take(&mut self.disks);
-        let wanted = self.next_move(&shares, tolerance_percent);
+        let wanted = self.next_move(&mut candidates, &shares, tolerance_percent);
         self.disks = disks;
         if let Some((place, _, to)) = wanted
             && let Some(shortage) = self.disks.shortage_with(&self.fleet.pieces[place], to)
@@ -36,7 +39,12 @@ impl Draft<'_> {
         }
     }
 
-    fn next_move(&self, shares: &Shares, tolerance_percent: u64) -> Option<(usize, NodeId, NodeId)> {
+    fn next_move(
+        &self,
+        candidates: &mut Candidates,
+        shares: &Shares,
+        tolerance_percent: u64,
+    ) -> Option<(usize, NodeId, NodeId)> {
         let slack = |node: &NodeId| shares[node] * tolerance_percent / 100;
         let mut order: Vec<(u64, NodeId)> = shares.keys().map(|node| (self.relative_weight(*node, 0), *node)).collect();
         order.sort_unstable();
@@ -49,7 +57,8 @@ impl Draft<'_> {
                     break;
                 }
                 let gap = self.gap(*from, *to);
-                if let Some(place) = self.best_piece(*from, *to, surplus.max(deficit).min(gap / 2), gap) {
+                let wish = surplus.max(deficit).min(gap / 2);
+                if let Some(place) = self.best_piece(candidates.between(self, *from, *to), *to, wish, gap) {
                     return Some((place, *from, *to));
                 }
             }
@@ -66,16 +75,18 @@ impl Draft<'_> {
 
     /// The heaviest partition up to `wish`, else the lightest below `gap`: a heavier one would only reverse the
     /// imbalance.
-    fn best_piece(&self, from: NodeId, to: NodeId, wish: u64, gap: u64) -> Option<usize> {
-        let held = self.held.get(&from)?.iter().copied();
-        let movable: Vec<(u64, usize)> = held
-            .filter(|place| self.weight_of(*place) < gap && self.may_go(*place, from, to))
-            .filter(|place| self.crowding_change(*place, from, to).is_le())
-            .filter(|place| self.disks.shortage_with(&self.fleet.pieces[*place], to).is_none())
-            .map(|place| (self.weight_of(place), place))
-            .collect();
-        let fitting = movable.iter().filter(|(weight, _)| *weight <= wish);
-        let fitting = fitting.max_by_key(|(weight, place)| (*weight, Reverse(*place)));
-        fitting.or(movable.iter().min()).map(|(_, place)| *place)
+    fn best_piece(&self, candidates: &ByWeight, to: NodeId, wish: u64, gap: u64) -> Option<usize> {
+        let fits = |place: &usize| {
+            self.is_free(*place, to) && self.disks.shortage_with(&self.fleet.pieces[*place], to).is_none()
+        };
+        let place_of = |key: &(u64, Reverse<usize>)| key.1.0;
+        let upto = |weight: u64| candidates.range(..=(weight, Reverse(0))).rev().map(place_of).find(fits);
+
+        let weight_max = gap.checked_sub(1)?;
+        upto(wish.min(weight_max)).or_else(|| {
+            let lightest = candidates.range(..=(weight_max, Reverse(0))).map(place_of).find(fits)?;
+            // Of several partitions with that weight, the earliest moves.
+            upto(self.weight_of(lightest))
+        })
     }
 }

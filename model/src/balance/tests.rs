@@ -124,6 +124,13 @@ fn a_replica_returns_to_its_source_node_only_if_no_other_node_can_take_it() {
 }
 
 #[test]
+fn a_new_node_gets_thousands_of_empty_replicas_from_its_own_rack() {
+    let pieces: Vec<(u64, &[u32])> = (0..4_000).map(|_| (0, &[1, 2, 3][..])).collect();
+    let plan = plan(&fleet(&[Some("a"), Some("b"), Some("c"), Some("a")], &pieces));
+    assert_eq!([1, 2, 3, 4].map(|node| plan.after[&NodeId(node)].replicas), [2_000, 4_000, 4_000, 2_000]);
+}
+
+#[test]
 fn racks_that_are_not_used_are_filled_first() {
     let fleet = fleet(&[Some("a"), Some("a"), Some("b")], &[(MIB, &[1, 2])]);
     let plan = plan(&fleet);

@@ -8,6 +8,7 @@ use super::{Key, Kind, Rule, key};
 
 pub const TRANSACTION_TIMEOUT_MAX: &str = "transaction.max.timeout.ms";
 pub const PRODUCER_ID_EXPIRATION: &str = "producer.id.expiration.ms";
+pub const THROTTLED_RATE: &str = "leader.replication.throttled.rate";
 
 const MAX32: i64 = i32::MAX as i64;
 const LATER_TIERED: &str = "tiered storage is not supported.";
@@ -62,7 +63,7 @@ pub const BROKER_KEYS: &[Key] = &[
     key("group.max.size", Int, "2147483647", POSITIVE, Honoured, "Maximum number of members in a group."),
     key("group.min.session.timeout.ms", Int, "6000", POSITIVE, Honoured,
         "Minimum session timeout of a group member, in milliseconds."),
-    key("leader.replication.throttled.rate", Long, FOREVER, POSITIVE_LONG, Honoured,
+    key(THROTTLED_RATE, Long, FOREVER, POSITIVE_LONG, Honoured,
         "Maximum bytes per second that the node sends to new replicas, across all partitions."),
     unset("listeners", String, "Addresses that the node listens on."),
     key("log.cleaner.delete.retention.ms", Long, "86400000", Range(0, i64::MAX), Honoured,

@@ -31,6 +31,7 @@ use crate::planted::{self, Bug};
 mod automatic;
 mod move_state;
 mod scheduler;
+mod slots;
 
 pub use super::image::operation::{Duty, Operation, OperationKind, OperationState};
 pub use automatic::Automate;

@@ -181,7 +181,14 @@ impl Automation {
                 false => limits::AUTOMATIC_COPY_BYTES_PER_SECOND + 2 * write_rate / THROTTLE_STEP * THROTTLE_STEP,
             };
             groups.limit_automatic_copies(planned, limit);
-            if let Ok(Err(_closed)) = timeout(CHECK_INTERVAL, images.changed()).await {
+
+            // Every move changes the image twice, and a plan can have thousands of moves. Only another operation needs
+            // a limit before the next check.
+            let id_of = |image: &Image| image.automatic_operation().map(|operation| operation.id);
+            let known = id_of(&image);
+            let replaced = images.wait_for(|new| id_of(new) != known);
+            let is_closed = timeout(CHECK_INTERVAL, replaced).await.is_ok_and(|waited| waited.is_err());
+            if is_closed {
                 std::future::pending::<()>().await;
             }
         }

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use model::automation::{Restraint, Situation};
 use model::balance::{DiskSpace, Move, Risk, Shortage, Stay, Why};
+use model::config::THROTTLED_RATE;
 use model::controller::internal::has_shard_replication;
 use model::controller::operations::{Directive, MoveState, Round, Scheduler, Standing, TargetState};
 use model::controller::{
@@ -338,6 +339,7 @@ impl Operations {
             let disks = self.base.disk_spaces();
             let mut scheduler = Scheduler::new(&image, |node| self.target_state(node, &disks));
             scheduler.full_disks = growth::full_disks(&disks);
+            scheduler.throttle = self.lowest_throttle(&image);
             for operation in image.open_operations() {
                 let advanced = match operation.kind {
                     _ if operation.state != OperationState::Running => continue,
@@ -448,6 +450,13 @@ impl Operations {
             Some((partition.group, partition.wanted().next()?.node()))
         };
         self.leaders.hand_over(progress.done.iter().filter_map(preferred).collect::<Vec<_>>()).await;
+    }
+
+    /// The lowest limit on copies that this node knows of. The settings of other nodes are not in the metadata.
+    fn lowest_throttle(&self, image: &Image) -> Option<u64> {
+        let of_node = |node: &NodeId| image.configs().broker_value(THROTTLED_RATE, Some(*node)).parse::<u64>().ok();
+        let own = self.base.config.raft.catch_up_bytes_per_second;
+        image.nodes.keys().filter_map(of_node).chain([own]).filter(|rate| *rate > 0).min()
     }
 
     fn target_state(&self, node: NodeId, disks: &BTreeMap<NodeId, DiskSpace>) -> TargetState {

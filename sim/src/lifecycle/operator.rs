@@ -12,7 +12,7 @@ use super::tuning::{
 use super::world::StartOptions;
 use super::{machines, rules};
 
-pub const THROTTLE_KEY: &str = "leader.replication.throttled.rate";
+pub const THROTTLE_KEY: &str = model::config::THROTTLED_RATE;
 
 /// Starts an operation, and watches it for a while. The operation continues if it takes longer.
 pub async fn run_operation(world: &SharedWorld, path: &str, body: Value) -> bool {

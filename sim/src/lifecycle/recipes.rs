@@ -144,7 +144,6 @@ fn repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
             generator.then(AT_ONCE, lose);
             generator.then_for(AT_ONCE, 26_000..27_000, Action::Wait);
         }
-        Bug::AutomaticCopiesUnlimited => generator.then(AT_ONCE, lose),
         Bug::CancelNotHeld => {
             generator.then(AT_ONCE, Action::Throttle);
             generator.then(AT_ONCE, lose);
@@ -171,6 +170,7 @@ fn interrupted_repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
         Bug::RepairOutlivesOutage => {
             generator.then_for(AT_ONCE, 10_000..10_500, Action::Outage { node: 3, cause: Outage::Kill });
         }
+        Bug::AutomaticCopiesUnlimited => generator.then(AT_ONCE, Action::Lose { node: 3 }),
         Bug::RepairIgnoresReplacement => {
             generator.then(AT_ONCE, Action::Lose { node: 3 });
             generator.then(11_500..12_500, Action::Join { node: 3, reuses_address: true });

@@ -12,17 +12,17 @@
 //! An automatic operation yields to manual ones: it drops a waiting move if a manual operation plans to move the same
 //! partition. It also obeys a [`Directive`], which says whether the reasons for starting it still hold.
 //!
-//! Invariants: at most [`MOVES_AT_ONCE`] manual moves are copying, including those of paused operations, and at most as
-//! many automatic ones. A node receives at most [`AUTOMATIC_COPIES_PER_NODE`] automatic copies at a time.
+//! Invariant: a move starts only within the limits of `slots`. The copies of paused operations count too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::slots::Slots;
 use super::{MoveState, Operation, OperationKind, Progress};
 use crate::balance::{self, Fleet, Move};
 use crate::controller::internal::has_shard_replication;
 use crate::controller::{Duty, Image};
 use crate::ids::{NodeId, PartitionIndex};
-use crate::limits::{AUTOMATIC_COPIES_PER_NODE, MOVES_AT_ONCE, TARGET_TIMEOUT_MINUTES};
+use crate::limits::TARGET_TIMEOUT_MINUTES;
 use crate::planted::{self, Bug};
 
 /// The most partition names in one list of an operation's status text, such as the list of skipped moves. The text is
@@ -107,8 +107,10 @@ pub struct Round {
 pub struct Scheduler<'a> {
     image: &'a Image,
     targets: BTreeMap<NodeId, TargetState>,
-    /// How many more moves of manual operations may start before they reach the limit on concurrent moves.
-    free: usize,
+    /// The manual moves that earlier rounds of this scheduler have started. The image does not show them yet.
+    started: Vec<Move>,
+    /// The lowest limit on the rate of copies, in bytes per second.
+    pub throttle: Option<u64>,
     /// Whether the automatic repair or rebalance, if one is running, may start further moves.
     pub directive: Directive,
     /// The nodes whose disk is too full for the replicas that partitions lack.
@@ -124,8 +126,14 @@ impl<'a> Scheduler<'a> {
             let duty = if image.duty(node) == Some(Duty::Leaving) { TargetState::Leaving } else { TargetState::Ready };
             targets.insert(node, state_of(node).max(duty));
         }
-        let free = MOVES_AT_ONCE.saturating_sub(copying(image, false).len());
-        Self { image, targets, free, directive: Directive::Proceed, full_disks: BTreeSet::new() }
+        Self {
+            image,
+            targets,
+            started: Vec::new(),
+            throttle: None,
+            directive: Directive::Proceed,
+            full_disks: BTreeSet::new(),
+        }
     }
 
     /// Whether `operation` must choose new destinations for partition moves whose target node is long dead or
@@ -141,10 +149,11 @@ impl<'a> Scheduler<'a> {
     /// partitions.
     pub fn round(&mut self, operation: &Operation, mut fleet: Option<Fleet>) -> Round {
         let mut round = Round::default();
-        let mut given_up = 0;
+        let mut given_up = BTreeSet::new();
         let mut obstacles = BTreeSet::new();
         let claimed = self.claimed_by_others(operation);
-        let mut automatic = copying(self.image, true);
+        let mut slots = self.slots(operation, |_| true);
+        let may_start = !operation.kind.is_automatic() || self.directive == Directive::Proceed;
         for (place, one) in operation.left() {
             let state = match self.image.move_state(one) {
                 MoveState::Waiting if claimed.contains(&(one.topic.as_str(), one.index)) => MoveState::Overtaken,
@@ -163,7 +172,7 @@ impl<'a> Scheduler<'a> {
                 }
                 (_, Some((target, _))) if target.is_given_up_by(operation) => {
                     let Some(replaced) = fleet.as_mut().and_then(|fleet| self.replace_targets(fleet, one)) else {
-                        given_up += 1;
+                        given_up.insert(place);
                         continue;
                     };
                     round.progress.changed.insert(place, replaced.to.clone());
@@ -174,14 +183,8 @@ impl<'a> Scheduler<'a> {
                     }
                 }
                 (_, Some((target, node))) => drop(obstacles.insert(target.describe(node))),
-                (MoveState::Waiting, None) if operation.kind.is_automatic() => {
-                    if self.directive == Directive::Proceed && may_join(&automatic, one) {
-                        automatic.push(one);
-                        round.starts.insert(place, one.clone());
-                    }
-                }
-                (MoveState::Waiting, None) if self.free > 0 => {
-                    self.free -= 1;
+                (MoveState::Waiting, None) if may_start && slots.has_room_for(one) => {
+                    slots.occupy(one);
                     round.starts.insert(place, one.clone());
                 }
                 (MoveState::Waiting | MoveState::Copying, None) => {}
@@ -196,8 +199,30 @@ impl<'a> Scheduler<'a> {
         if !obstacles.is_empty() {
             round.progress.note = format!("waiting because {}", Vec::from_iter(obstacles).join(" and "));
         }
-        round.standing = self.standing(operation, &round, given_up);
+        round.standing = self.standing(operation, &round, &given_up);
+        if !operation.kind.is_automatic() {
+            let image = self.image;
+            let new = round.starts.values().filter(|one| image.move_state(one) == MoveState::Waiting);
+            self.started.extend(new.cloned());
+        }
         round
+    }
+
+    /// The limits that apply to `operation`, occupied by the running moves that `counts` selects.
+    fn slots(&self, operation: &Operation, counts: impl Fn(&Move) -> bool) -> Slots {
+        let is_automatic = operation.kind.is_automatic();
+        let mut running = copying(self.image, is_automatic);
+        if !is_automatic {
+            running.extend(&self.started);
+        }
+
+        let mut slots = Slots::new(is_automatic, self.throttle);
+        for one in running {
+            if counts(one) {
+                slots.occupy(one);
+            }
+        }
+        slots
     }
 
     /// The partitions that `operation` must leave to other operations, unless it is already copying them. Otherwise,
@@ -234,27 +259,25 @@ impl<'a> Scheduler<'a> {
         !self.image.outlives(&one.topic, one.index, lost)
     }
 
-    fn standing(&self, operation: &Operation, round: &Round, given_up: usize) -> Standing {
-        let left = operation.left().filter(|(place, _)| !round.progress.done.contains(place));
-        let left: Vec<&Move> = left.map(|(_, one)| one).collect();
+    fn standing(&self, operation: &Operation, round: &Round, given_up: &BTreeSet<u32>) -> Standing {
+        let left: Vec<_> = operation.left().filter(|(place, _)| !round.progress.done.contains(place)).collect();
         if left.is_empty() {
             return Standing::Complete(overtaken_note(operation, &round.progress).unwrap_or_default());
         }
-        if given_up == 0 || !round.starts.is_empty() {
+        if given_up.is_empty() || !round.starts.is_empty() {
             return Standing::Unfinished;
         }
 
         // A partition move that is stuck copying to a long-dead or decommissioned node still counts toward the limit on
-        // concurrent moves, because it resumes if the node returns. If stuck moves fill that limit, no other move can
-        // start, so the operation must fail.
-        let copying = copying(self.image, operation.kind.is_automatic());
-        let blocking = copying.into_iter().filter(|one| self.is_given_up(operation, one)).count();
-        if given_up < left.len() && blocking < MOVES_AT_ONCE {
+        // concurrent moves, because it resumes if the node returns. If stuck moves leave room for no other move, the
+        // operation must fail.
+        let stuck = self.slots(operation, |one| self.is_given_up(operation, one));
+        if left.iter().any(|(place, one)| !given_up.contains(place) && stuck.has_room_for(one)) {
             return Standing::Unfinished;
         }
 
         let mut skipped: BTreeMap<String, Vec<&Move>> = BTreeMap::new();
-        for one in left {
+        for (_, one) in left {
             let reason = match self.obstacle(one) {
                 Some((target, node)) => target.describe(node),
                 None => "no further move could start".to_owned(),
@@ -307,14 +330,6 @@ fn copying(image: &Image, is_automatic: bool) -> Vec<&Move> {
     let operations = image.open_operations().filter(|operation| operation.kind.is_automatic() == is_automatic);
     let left = operations.flat_map(|operation| operation.left());
     left.map(|(_, one)| one).filter(|one| image.move_state(one) == MoveState::Copying).collect()
-}
-
-/// Whether an automatic repair or rebalance may start another partition move, given the limits on concurrent copies.
-fn may_join(running: &[&Move], next: &Move) -> bool {
-    let incoming = |node: NodeId| running.iter().filter(|one| one.targets().any(|target| target == node)).count();
-    let is_within_limits =
-        running.len() < MOVES_AT_ONCE && next.targets().all(|node| incoming(node) < AUTOMATIC_COPIES_PER_NODE);
-    is_within_limits || planted::is(Bug::AutomaticCopiesUnlimited)
 }
 
 /// A status text that names the partitions that the operation did not move because another command deleted or

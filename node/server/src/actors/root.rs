@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use model::config::THROTTLED_RATE;
 use model::controller::Image;
 use model::pauses::Pauses;
 use model::planted::{self, Bug};
@@ -246,7 +247,7 @@ impl Root {
 
     /// Applies the throttle that Kafka's tools set for the duration of a reassignment.
     fn limit_catch_up(&self, image: &Image) {
-        let asked = image.configs().broker_value("leader.replication.throttled.rate", Some(self.context.node)).parse();
+        let asked = image.configs().broker_value(THROTTLED_RATE, Some(self.context.node)).parse();
         self.context.groups.limit_catch_up(asked.ok().filter(|rate| *rate < i64::MAX as u64).unwrap_or(0));
     }
 

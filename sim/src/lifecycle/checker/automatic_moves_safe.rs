@@ -1,11 +1,13 @@
 //! C8: an automatic move keeps the number of its partition's replicas and racks. A repair replaces only the lost node,
-//! and a rebalance moves no pinned partition. A node receives at most two automatic copies at a time.
+//! and a rebalance moves no pinned partition. A node receives at most two large automatic copies at a time. Partitions
+//! of the simulation are large only under a throttle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::NodeId;
 use model::balance::Move;
+use model::config::THROTTLED_RATE;
 use model::controller::operations::MoveState;
 use model::controller::{Image, Operation, OperationKind};
 
@@ -13,6 +15,8 @@ use crate::lifecycle::world::World;
 
 const NAME: &str = "C8 AutomaticMovesSafe";
 const COPIES_PER_NODE_MAX: usize = 2;
+/// Under the simulation's throttle, a move of more bytes is certainly large.
+const SMALL_BYTES_MAX: u64 = 1 << 10;
 
 /// Something that the automation has just done.
 pub struct Step {
@@ -27,6 +31,8 @@ pub struct AutomaticSteps {
     previous: Arc<Image>,
     /// The positions of the moves that have started, by the token of their operation.
     started: BTreeMap<u64, BTreeSet<u32>>,
+    /// The tokens of the operations that have had a throttle since before their start.
+    throttled: BTreeSet<u64>,
 }
 
 impl AutomaticSteps {
@@ -34,6 +40,10 @@ impl AutomaticSteps {
     pub fn look(&mut self, world: &mut World) -> Vec<Step> {
         let image = world.image.clone();
         let previous = std::mem::replace(&mut self.previous, image.clone());
+        if !is_throttled(&image) {
+            self.throttled.clear();
+        }
+
         let mut steps = Vec::new();
         let open = image.open_operations().filter(|_| image.version != previous.version);
         for operation in open.filter(|operation| operation.kind.is_automatic()) {
@@ -41,6 +51,9 @@ impl AutomaticSteps {
                 let is_repair = matches!(operation.kind, OperationKind::Repair(_));
                 world.history.count(if is_repair { "automatic repairs" } else { "automatic rebalances" });
                 steps.push(Step { operation: operation.clone(), started: None });
+                if is_throttled(&previous) && is_throttled(&image) {
+                    self.throttled.insert(operation.token);
+                }
             }
 
             let started = self.started.entry(operation.token).or_default();
@@ -54,14 +67,20 @@ impl AutomaticSteps {
                     steps.push(Step { operation: operation.clone(), started: Some(one.clone()) });
                 }
             }
-            if let Some(node) = overloaded_target(&image, operation) {
+            if self.throttled.contains(&operation.token)
+                && let Some(node) = overloaded_target(&image, operation)
+            {
                 world.violate(format!(
-                    "{NAME}: node {node} receives over {COPIES_PER_NODE_MAX} automatic copies at once"
+                    "{NAME}: node {node} receives over {COPIES_PER_NODE_MAX} large automatic copies at once"
                 ));
             }
         }
         steps
     }
+}
+
+fn is_throttled(image: &Image) -> bool {
+    image.settings.cluster.contains_key(THROTTLED_RATE)
 }
 
 fn is_moved_manually(image: &Image, one: &Move) -> bool {
@@ -92,7 +111,8 @@ fn fault_of_move(before: &Image, kind: OperationKind, one: &Move) -> Option<&'st
 
 fn overloaded_target(image: &Image, operation: &Operation) -> Option<NodeId> {
     let copying = operation.left().map(|(_, one)| one).filter(|one| image.move_state(one) == MoveState::Copying);
-    let targets: Vec<NodeId> = copying.filter(|one| !is_moved_manually(image, one)).flat_map(Move::targets).collect();
+    let large = copying.filter(|one| one.bytes > SMALL_BYTES_MAX && !is_moved_manually(image, one));
+    let targets: Vec<NodeId> = large.flat_map(Move::targets).collect();
     let incoming = |node: &NodeId| targets.iter().filter(|target| *target == node).count();
     targets.iter().copied().find(|node| incoming(node) > COPIES_PER_NODE_MAX)
 }

@@ -9,10 +9,12 @@ use crate::controller::{
 };
 use crate::ids::{PartitionIndex, StoreId, TopicId};
 use crate::level::Level;
+use crate::limits::{MOVES_AT_ONCE, SMALL_MOVE_BYTES_MAX, SMALL_MOVES_AT_ONCE};
 use crate::machine::{At, Out};
 use crate::named::Named;
 
 const PARTITIONS: i32 = 20;
+const LARGE_BYTES: u64 = SMALL_MOVE_BYTES_MAX + 1;
 const REPAIR: OperationKind = OperationKind::Repair(NodeId(3));
 
 /// Five nodes. The first three hold all partitions of the topic `t`.
@@ -21,18 +23,27 @@ struct World {
     index: u64,
     states: BTreeMap<u32, TargetState>,
     directive: Directive,
+    /// The bytes that each move of the next operation copies.
+    move_bytes: u64,
+    throttle: Option<u64>,
 }
 
 impl World {
     fn new() -> Self {
+        World::with_partitions(PARTITIONS)
+    }
+
+    fn with_partitions(partitions: i32) -> Self {
         let mut world = World {
             machine: ControllerMachine::new(),
             index: 0,
             states: BTreeMap::new(),
             directive: Directive::Proceed,
+            move_bytes: LARGE_BYTES,
+            throttle: None,
         };
         (1..=5).for_each(|id| world.register(id));
-        let assignments = (0..PARTITIONS).map(|index| (index, nodes([1, 2, 3]))).collect();
+        let assignments = (0..partitions).map(|index| (index, nodes([1, 2, 3]))).collect();
         let topic = NewTopic { assignments, ..NewTopic::named("t", TopicId([1; 16])) };
         world.apply(Command::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false, auto: false }));
         world
@@ -40,10 +51,13 @@ impl World {
 
     /// The same cluster after an upgrade, so that no partition is pinned.
     fn at_level7() -> Self {
-        let mut world = World::new();
-        let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: Level::V7.number(), may_lower: false };
-        world.apply(Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
-        world
+        World::new().upgraded(Level::V7)
+    }
+
+    fn upgraded(mut self, level: Level) -> Self {
+        let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: level.number(), may_lower: false };
+        self.apply(Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
+        self
     }
 
     fn register(&mut self, id: u32) {
@@ -64,7 +78,7 @@ impl World {
             index: PartitionIndex(index),
             from: nodes([1, 2, 3]),
             to: nodes([1, 2, target(index)]),
-            bytes: 1,
+            bytes: self.move_bytes,
         };
         let moves = indexes.map(one).collect();
         self.apply(Command::Operate(Operate::Start { token: self.index, kind, moves, total: 0 }));
@@ -102,6 +116,7 @@ impl World {
         let state_of = |node: NodeId| self.states.get(&node.0).copied().unwrap_or(TargetState::Ready);
         let mut scheduler = Scheduler::new(&image, state_of);
         scheduler.directive = self.directive.clone();
+        scheduler.throttle = self.throttle;
         let operation = &image.operations[&id];
         let fleet = scheduler.needs_fleet(operation).then(|| self.fleet());
         let round = scheduler.round(operation, fleet);
@@ -111,7 +126,9 @@ impl World {
         }
         self.apply(Command::Operate(Operate::Progress(Progress { id, ..round.progress.clone() })));
         let budgets: BTreeSet<bool> = image.open_operations().map(|open| open.kind.is_automatic()).collect();
-        assert!(self.changing() <= budgets.len() * MOVES_AT_ONCE, "{round:?}");
+        let has_small = image.open_operations().flat_map(|open| &open.moves).any(|one| one.bytes < LARGE_BYTES);
+        let limit = if has_small { MOVES_AT_ONCE + SMALL_MOVES_AT_ONCE } else { MOVES_AT_ONCE };
+        assert!(self.changing() <= budgets.len() * limit, "{round:?}");
         round
     }
 
@@ -290,6 +307,55 @@ fn automatic_and_manual_moves_each_have_their_own_limit() {
         world.start(OperationKind::Rebalance, 10..PARTITIONS, |_| 4);
         assert_eq!(order.map(|id| world.started(id).len()), [MOVES_AT_ONCE; 2], "{order:?}");
         assert_eq!(order.map(|id| world.started(id).len()), [0; 2], "{order:?}");
+    }
+}
+
+#[test]
+fn small_moves_run_in_larger_numbers_unless_a_throttle_is_low() {
+    let one_second = SMALL_MOVE_BYTES_MAX * SMALL_MOVES_AT_ONCE as u64;
+    let cases = [
+        (OperationKind::Rebalance, None, SMALL_MOVES_AT_ONCE),
+        (OperationKind::AutomaticRebalance, None, SMALL_MOVES_AT_ONCE),
+        (REPAIR, Some(one_second), SMALL_MOVES_AT_ONCE),
+        (OperationKind::Rebalance, Some(one_second - 1), MOVES_AT_ONCE),
+        (REPAIR, Some(one_second - 1), 2),
+    ];
+    for (kind, throttle, expected) in cases {
+        let world = World::with_partitions(150).upgraded(Level::V7);
+        let mut world = World { move_bytes: SMALL_MOVE_BYTES_MAX, throttle, ..world };
+        world.start(kind, 0..150, |_| 4);
+        assert_eq!([world.started(1).len(), world.started(1).len()], [expected, 0], "{kind:?}, {throttle:?}");
+
+        world.finish_copies();
+        assert_eq!(world.started(1).len(), expected, "{kind:?}, {throttle:?}");
+    }
+}
+
+#[test]
+fn manual_operations_share_their_limits_within_one_check_and_small_moves_pass_large_ones() {
+    let mut world = World::new();
+    world.start(OperationKind::Move, 0..5, |_| 4);
+    world.start(OperationKind::Move, 5..10, |_| 4);
+    world.move_bytes = 0;
+    world.start(OperationKind::Move, 10..PARTITIONS, |_| 4);
+
+    let image = world.machine.image();
+    let mut scheduler = Scheduler::new(&image, |_| TargetState::Ready);
+    let started = [1, 2, 3].map(|id| scheduler.round(&image.operations[&id], None).starts.len());
+    assert_eq!(started, [5, MOVES_AT_ONCE - 5, 10]);
+}
+
+#[test]
+fn small_moves_to_a_lost_target_end_the_operation_only_if_they_block_the_others() {
+    for (to_lost, expected) in [(20, 50), (64, 0)] {
+        let mut world = World { move_bytes: 0, ..World::with_partitions(70) };
+        world.start(OperationKind::Rebalance, 0..70, |index| if index < to_lost { 4 } else { 5 });
+        world.round(1);
+        world.states.insert(4, TargetState::Lost);
+
+        assert_eq!(world.round(1).standing == Standing::Unfinished, expected > 0);
+        assert!(matches!(world.run(1), Standing::Failed(_)));
+        assert_eq!(world.replicas_on(5), expected);
     }
 }
 
