@@ -109,6 +109,16 @@ impl Operation {
         }
     }
 
+    /// The update that marks the unfinished moves that `is_overtaken` selects as overtaken. `None` if it selects none.
+    pub fn overtaking(&self, is_overtaken: impl Fn(&Move) -> bool) -> Option<Progress> {
+        let done: BTreeSet<u32> = self.left().filter(|(_, one)| is_overtaken(one)).map(|(place, _)| place).collect();
+        if done.is_empty() {
+            return None;
+        }
+        let changed = done.iter().map(|place| (*place, Vec::new())).collect();
+        Some(Progress { id: self.id, done, changed, note: self.note.clone(), ..Progress::default() })
+    }
+
     /// Whether this operation decommissions a node that still holds a replica, and so must not finish. A new topic can
     /// put a replica there after the node was last seen empty. Always false while `storage.version` is below 7.
     fn has_late_replica(&self, image: &Image) -> bool {
@@ -192,6 +202,20 @@ pub(super) fn is_overruled(image: &Image, topic: &str, index: PartitionIndex, to
     let partition = image.any_topic(topic).and_then(|topic| topic.partition(index));
     let is_pinned = partition.is_some_and(|partition| image.automation().pins.contains(&partition.group));
     is_pinned && automatic.kind == OperationKind::AutomaticRebalance && !planted::is(Bug::PinIgnored)
+}
+
+/// Marks the unfinished moves of a topic that is being deleted as overtaken. A move knows its topic only by name, so a
+/// new topic of that name would inherit it. Below storage level 8, the controller's leader marks these moves later.
+pub(super) fn overtake_moves(image: &mut Image, topic: &str) {
+    if !image.settings.has(Level::V8) {
+        return;
+    }
+    let open: Vec<Arc<Operation>> = image.open_operations().cloned().collect();
+    for operation in open {
+        if let Some(progress) = operation.overtaking(|one| one.topic == topic) {
+            let _is_open = operate(image, Operate::Progress(progress), operation.changed_ms);
+        }
+    }
 }
 
 /// Starts, updates or ends a rebalance, repair, move, drain or decommission. Returns that operation's id, or 0 if the

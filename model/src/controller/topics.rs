@@ -17,7 +17,7 @@ use crate::controller::image::{Configs, change_automation, unknown_topic};
 use crate::controller::internal::reject_if_internal;
 use crate::controller::placement::{Loads, Terms};
 use crate::controller::topology::links;
-use crate::controller::{Code, ConfigResource, Error, Image, Partition, Topic, desired, internal};
+use crate::controller::{Code, ConfigResource, Error, Image, Partition, Topic, desired, internal, operations};
 use crate::ids::{GroupId, NodeId, TopicId};
 use crate::level::Level;
 use crate::planted::{self, Bug};
@@ -249,6 +249,7 @@ fn delete_topic(image: &mut Image, named: &TopicRef) -> Result<DeletedTopic, Err
 /// Removes a topic. If the topic holds the messages of a queue, removes that queue too.
 pub(super) fn remove_topic(image: &mut Image, topic: &Topic) {
     links::forget_queue_of(image, topic.id);
+    operations::overtake_moves(image, &topic.name);
 
     // Mark the partitions as changed before removing the topic, because marking a partition looks up its topic's
     // name.

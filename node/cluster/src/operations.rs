@@ -342,7 +342,7 @@ impl Operations {
             scheduler.throttle = self.lowest_throttle(&image);
             for operation in image.open_operations() {
                 let advanced = match operation.kind {
-                    _ if operation.state != OperationState::Running => continue,
+                    _ if operation.state != OperationState::Running => self.drop_deleted(&image, operation).await,
                     OperationKind::Drain(node) => self.advance_drain(operation, node).await,
                     kind if kind.is_automatic() => self.advance_within_disk_limit(&image, operation, &disks).await,
                     _ => self.advance(&image, operation, &mut scheduler).await,
@@ -396,6 +396,15 @@ impl Operations {
                 let (id, to) = (operation.id, OperationState::Failed);
                 self.abort(id, to, Operate::Steer { id, to, note }).await
             }
+        }
+    }
+
+    /// Marks the moves of a paused operation whose topic is gone as overtaken, so that no new topic inherits them. From
+    /// storage level 8 on, the deletion itself does that.
+    async fn drop_deleted(&self, image: &Image, operation: &Operation) -> Result<(), OperationError> {
+        match operation.overtaking(|one| image.any_topic(&one.topic).is_none()) {
+            Some(progress) => self.record(operation, progress).await,
+            None => Ok(()),
         }
     }
 

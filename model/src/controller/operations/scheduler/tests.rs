@@ -43,10 +43,14 @@ impl World {
             throttle: None,
         };
         (1..=5).for_each(|id| world.register(id));
-        let assignments = (0..partitions).map(|index| (index, nodes([1, 2, 3]))).collect();
-        let topic = NewTopic { assignments, ..NewTopic::named("t", TopicId([1; 16])) };
-        world.apply(Command::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false, auto: false }));
+        world.create(TopicId([1; 16]), partitions);
         world
+    }
+
+    fn create(&mut self, id: TopicId, partitions: i32) {
+        let assignments = (0..partitions).map(|index| (index, nodes([1, 2, 3]))).collect();
+        let topic = NewTopic { assignments, ..NewTopic::named("t", id) };
+        self.apply(Command::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false, auto: false }));
     }
 
     /// The same cluster after an upgrade, so that no partition is pinned.
@@ -260,6 +264,22 @@ fn reassigned_and_deleted_partitions_are_listed_and_are_no_failure() {
     world.apply(Command::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Name("t".to_owned())] }));
     let note = "2 partition(s) were deleted or reassigned meanwhile: t-0, t-1";
     assert_eq!(world.round(1).standing, Standing::Complete(note.to_owned()));
+}
+
+#[test]
+fn from_level_8_a_deletion_overtakes_the_moves_of_its_topic() {
+    for (level, overtaken) in [(Level::V7, 0), (Level::V8, 10)] {
+        let mut world = World::new().upgraded(level);
+        world.start(OperationKind::Rebalance, 0..10, |_| 4);
+        world.round(1);
+        world.apply(Command::Operate(Operate::Steer { id: 1, to: OperationState::Paused, note: String::new() }));
+
+        world.apply(Command::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Name("t".to_owned())] }));
+        world.create(TopicId([2; 16]), PARTITIONS);
+        let operation = world.machine.image().operations[&1].clone();
+        assert_eq!(operation.moves.iter().filter(|one| one.to.is_empty()).count(), overtaken, "{level:?}");
+        assert_eq!((operation.state, operation.left().count()), (OperationState::Paused, 10 - overtaken));
+    }
 }
 
 #[test]
