@@ -106,6 +106,7 @@ fn advice_for_risks(risks: &[Risk]) -> String {
     let mut ways = Vec::new();
     if risks.iter().any(|risk| !risk.is_unavoidable) {
         ways.push("Start the nodes that `flotilla cluster health` reports, and let them catch up.");
+        ways.push("A drained node counts as stopped until you run `flotilla node undrain` for it.");
     }
     if risks.iter().any(|risk| risk.is_unavoidable) {
         ways.push(

@@ -140,6 +140,9 @@ async fn a_drained_node_leads_nothing_until_it_is_restored() {
     let id = drained(handles, 2).await;
     finished(handles, id).await;
     assert_eq!(handles.image().duty(NodeId(2)), Some(Duty::Drained));
+    let second = operating(&handles.cluster).drain(NodeId(3), false).await;
+    assert!(matches!(&second, Err(OperationError::Quorum(risks)) if risks.len() == 10), "{second:?}");
+    assert_eq!(handles.cluster.planner().stop_risks(NodeId(3)).await.len(), 10, "node 2 may stop at any time");
     eventually("it leads nothing", || leads(2) == 0).await;
     for partition in &partitions {
         append(&brokers, *partition, "b").await;
@@ -155,6 +158,16 @@ async fn a_drained_node_leads_nothing_until_it_is_restored() {
     let Err(OperationError::Quorum(risks)) = refused else { panic!("{refused:?}") };
     let at_risk: BTreeSet<&str> = risks.iter().map(|risk| risk.topic.as_str()).collect();
     assert_eq!((risks.len(), at_risk.into_iter().collect::<Vec<_>>()), (10, vec!["__cluster_metadata", "t"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_nodes_of_three_cannot_be_drained_at_the_same_time() {
+    let world = World::new(3, 3);
+    let nodes = cluster(&world, 3).await;
+    let admin = operating(&nodes[0].handles().cluster);
+    let (second, third) = tokio::join!(admin.drain(NodeId(2), false), admin.drain(NodeId(3), false));
+    assert!(second.is_err() || third.is_err());
+    assert!(nodes[0].handles().image().duties.len() <= 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -43,6 +43,15 @@ pub async fn run(address: &str, options: &Options, format: Format) -> anyhow::Re
              alter NAME --replication 3`, or accept the downtime with `--ignore-unavoidable`."
         );
     }
+    if !answer.safe {
+        let nodes = api::nodes(address).await.unwrap_or_default();
+        for other in nodes.iter().filter(|other| other.duty == "drained" && other.id.0 != options.node) {
+            eprintln!(
+                "Node {0} is drained, and counts as stopped until you run `flotilla node undrain {0}`.",
+                other.id
+            );
+        }
+    }
     Ok(if answer.safe { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

@@ -2,8 +2,9 @@
 //! restarted. A *decommission* also moves its replicas away. A *removal* deletes the registration of a decommissioned,
 //! stopped node.
 //!
-//! The operator must pass `--force` to drain a node whose stop would leave a partition without a majority. The same
-//! applies to a decommission that would leave a user's topic with fewer replicas or on fewer racks.
+//! The operator must pass `--force` to drain a node whose stop would leave a partition without a majority. The check is
+//! that of `flotilla cluster can-stop`, in which other drained nodes count as stopped. A decommission needs `--force`
+//! if it would leave a user's topic with fewer replicas or on fewer racks.
 use futures::future::BoxFuture;
 use model::balance::{self, Loss, Move, Piece, Risk};
 use model::controller::internal::has_shard_replication;
@@ -40,6 +41,7 @@ impl ClusterAdmin {
     pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, OperationError>> {
         Box::pin(async move {
             await_news(self).await;
+            let before = self.image();
             let planned = self.operations().plan_drain(node, force).await?;
             let token = rand::random();
             let total = self.operations().leaderships_to_pass(node);
@@ -47,7 +49,20 @@ impl ClusterAdmin {
                 Some(_) => Operate::Drain(Named(Drain { token, node, total })),
                 None => Operate::Start { token, kind: OperationKind::Drain(node), moves: Vec::new(), total },
             };
-            Ok(DrainPlan { operation: Some(self.operations().operate(start).await?), ..planned })
+            let id = self.operations().operate(start).await?;
+
+            // Two drains can pass their checks at the same time. The later one sees the earlier one now.
+            let after = self.image();
+            let is_new = |other: &NodeId| *other != node && before.duty(*other).is_none();
+            if !force
+                && before.duty(node).is_none()
+                && after.duties.keys().any(is_new)
+                && let Err(rejection) = self.operations().plan_drain(node, false).await
+            {
+                self.restore(node).await?;
+                return Err(rejection);
+            }
+            Ok(DrainPlan { operation: Some(id), ..planned })
         })
     }
 

@@ -217,17 +217,19 @@ impl Planner {
 
     /// Returns the partitions, including the controller's log, that would lose their majority if `node` stopped now. A
     /// replica does not count toward the majority if it lags far behind its leader, or if its node is stopping, has
-    /// failed, is not ready or does not respond.
+    /// failed, is not ready or does not respond. Nor does a replica on a drained node, which may stop at any time.
     pub async fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
         let (mut fleet, controller, nodes) =
             tokio::join!(self.lasting_fleet(), self.controller_piece(), self.nodes.list_with_state());
         fleet.pieces.extend(controller);
 
+        let image = self.base.image();
         let mut remaining = BTreeSet::new();
         let mut cuts = CutLinks::new();
         for other in nodes {
             let is_ready = other.state.is_some_and(|state| state.not_ready.is_none());
-            if other.id != node && is_ready && !self.base.router.verdicts().of(other.id).has_failed() {
+            let may_stop = other.id == node || image.duty(other.id) == Some(Duty::Drained);
+            if !may_stop && is_ready && !self.base.router.verdicts().of(other.id).has_failed() {
                 remaining.insert(other.id);
             }
             cuts.insert(other.id, other.cut_from);
@@ -237,7 +239,6 @@ impl Planner {
         // still be their leader, and cannot be relied on to report their progress.
         let verdict = self.base.router.verdicts().of(node);
         let checks_backlogs = !verdict.has_failed() && !planted::is(Bug::BacklogIgnored);
-        let image = self.base.image();
         self.restore_voters(&image, &mut fleet);
         let mut measurements = Vec::new();
         fleet.pieces.retain(|piece| piece.replicas.contains(&node));
