@@ -158,6 +158,22 @@ pub fn broker_keys() -> impl Iterator<Item = &'static Key> {
     [BROKER_KEYS, BROKER_HINTS, OWN_KEYS, SHARE_KEYS, TRANSACTION_KEYS].into_iter().flatten()
 }
 
+/// Whether a broker key has one value for the whole cluster. Apply stores a node's value too, but nothing reads it.
+pub fn is_cluster_wide(name: &str) -> bool {
+    const NAMES: [&str; 9] = [
+        AUTOMATION,
+        REBALANCE_AFTER,
+        REPAIR_AFTER,
+        share::DEAD_LETTER_PREFIX,
+        "default.replication.factor",
+        "delete.topic.enable",
+        "num.partitions",
+        "offsets.topic.num.partitions",
+        "offsets.topic.replication.factor",
+    ];
+    NAMES.contains(&name)
+}
+
 /// Whether the stored value of a broker key can take effect. A build that did not know the key has stored [`HIDDEN`].
 pub fn is_usable(name: &str, value: &str) -> bool {
     let late_key = level5_broker_key(name).or_else(|| level7_broker_key(name));

@@ -155,7 +155,7 @@ impl<'a> EffectiveConfigs<'a> {
         let key = config::broker_key(name).unwrap_or(&UNKNOWN_BROKER_KEY);
         let hidden = key.is_sensitive();
         let mut synonyms = Vec::new();
-        let of_node = node.and_then(|node| usable(self.image.settings.nodes.get(&node)?, name));
+        let of_node = node.and_then(|node| self.node_value(node, name));
         push(&mut synonyms, name, of_node, Source::Node, hidden);
         push(&mut synonyms, name, usable(&self.image.settings.cluster, name), Source::Cluster, hidden);
         let from_file = statics.get(name).filter(|_| key.is_read_only() || key.is_own());
@@ -179,9 +179,14 @@ impl<'a> EffectiveConfigs<'a> {
     /// The effective value of the broker config `name` on `node`, or the cluster-wide value if no node is given. A null
     /// value is returned as an empty string.
     pub fn broker_value(self, name: &str, node: Option<NodeId>) -> &'a str {
-        let of_node = node.and_then(|node| usable(self.image.settings.nodes.get(&node)?, name));
+        let of_node = node.and_then(|node| self.node_value(node, name));
         let set = of_node.or_else(|| usable(&self.image.settings.cluster, name));
         set.or_else(|| self.broker_default(config::broker_key(name)?)).unwrap_or_default()
+    }
+
+    /// The value of the broker config `name` that is set for `node` alone, if it can take effect.
+    fn node_value(self, node: NodeId, name: &str) -> Option<&'a str> {
+        usable(self.image.settings.nodes.get(&node)?, name).filter(|_| !config::is_cluster_wide(name))
     }
 
     /// The effective value of the topic config `name`: the topic's own value, or else its default on `node`. Returns an

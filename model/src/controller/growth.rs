@@ -184,7 +184,8 @@ impl MetadataSize<'_> {
                 newcomers + stored(note)
             }
             Operate::Automate(Named(Automate::Pin(groups))) => FRAME_BYTES + groups.len() * JSON_NUMBER_BYTES,
-            Operate::Automate(Named(Automate::Unpin(_) | Automate::LiftHolds)) => 0,
+            Operate::Automate(Named(Automate::Unpin(_))) => newcomers,
+            Operate::Automate(Named(Automate::LiftHolds)) => 0,
             Operate::Drain(_) => FRAME_BYTES,
             Operate::Restore(_) | Operate::ForgetFounders => NAME_BYTES_MAX,
         }

@@ -539,9 +539,25 @@ impl Operations {
 
         let Some(operation) = before else { return Ok(()) };
         let copying = operation.left().filter(|(_, one)| image.move_state(one) == MoveState::Copying);
-        let back = copying.map(|(_, one)| change(&image, one, Wanted::Before)).collect();
-        self.alter(back).await.map(drop)
+        let copying: Vec<&Move> = copying.map(|(_, one)| one).collect();
+        let back = copying.iter().map(|one| change(&image, one, Wanted::Before)).collect();
+        self.alter(back).await?;
+
+        // The metadata does not keep the original order of the replicas, which decides the preferred leader.
+        let image = self.base.image();
+        let reordered = copying.iter().filter(|one| is_reordered(&image, one));
+        let orders = reordered.map(|one| change(&image, one, Wanted::On(one.from.clone()))).collect();
+        self.alter(orders).await.map(drop)
     }
+}
+
+/// Whether the partition of a reverted move is on its original nodes, but in another order.
+fn is_reordered(image: &Image, one: &Move) -> bool {
+    let Some(partition) = image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index)) else {
+        return false;
+    };
+    let nodes: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
+    nodes != one.from && nodes.len() == one.from.len() && nodes.iter().all(|node| one.from.contains(node))
 }
 
 /// Builds the request that assigns new replicas to one partition. The controller applies it only if the partition's

@@ -98,7 +98,7 @@ impl ClusterSettings {
         let from_file = |name: &str| name == config::THREE_FOR_TWO && self.base.config.raft.three_replicas_for_two;
         let of_nodes = |key: &str| {
             let of_node = |(node, configs): (&NodeId, &Configs)| Some((node.0, configs.get(key)?.clone()));
-            image.settings.nodes.iter().filter_map(of_node).collect()
+            image.settings.nodes.iter().filter(|_| !config::is_cluster_wide(key)).filter_map(of_node).collect()
         };
         described
             .into_iter()

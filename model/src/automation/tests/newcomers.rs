@@ -39,6 +39,22 @@ fn a_rebalance_without_moves_clears_its_newcomers_and_is_no_operation() {
 }
 
 #[test]
+fn from_level_8_releasing_a_pin_gives_a_rebalance_to_the_nodes_that_lack_the_partition() {
+    for (level, expected) in [(Level::V7, &[][..]), (Level::V8, &[4_u32][..])] {
+        let world = World::new(level, "---").topic(&[[1, 2, 3]; 4]).register(4, None);
+        let image = world.machine.image();
+        let all: BTreeSet<_> = image.topic("t").unwrap().partitions.iter().map(|partition| partition.group).collect();
+        let still_empty = world.automate(Automate::Pin(all.clone())).start();
+        assert_eq!(still_empty.decide(), Decision::Idle);
+
+        let released = still_empty.automate(Automate::Unpin(all));
+        let has_moves = matches!(released.decide(), Decision::Start(_, moves) if moves.len() >= 3);
+        assert_eq!(has_moves, level == Level::V8);
+        assert_eq!(newcomers(released), expected);
+    }
+}
+
+#[test]
 fn the_target_of_an_abandoned_move_is_a_newcomer_again() {
     let running = || World::with_newcomer().start();
     assert_eq!(newcomers(running().steer(1, OperationState::Cancelled)), [4]);

@@ -3,7 +3,8 @@
 //!
 //! An automatic rebalance runs once for each *newcomer*, a node that lacks its share of the replicas. Starting the
 //! rebalance takes the node off the list of newcomers. If a planned copy to the node is then abandoned, the node
-//! returns to the list, so that a later rebalance finishes the work.
+//! returns to the list, so that a later rebalance finishes the work. So does a node that pins may have kept from its
+//! share, when they are released.
 //!
 //! Invariant: at most one automatic operation is running or paused.
 
@@ -16,6 +17,7 @@ use crate::balance::Move;
 use crate::controller::image::change_automation;
 use crate::controller::{Code, Error, Image};
 use crate::ids::{GroupId, NodeId};
+use crate::level::Level;
 use crate::limits::TRAFFIC_HOLD_MS;
 
 /// A controller command for automatic repairs and rebalances. Its `token`, if any, lets the controller detect a retry.
@@ -64,7 +66,11 @@ pub(super) fn apply(image: &mut Image, command: Automate, now_ms: i64) -> Result
             Ok(0)
         }
         Automate::Unpin(groups) => {
-            change_automation(image, |state| state.pins.retain(|group| !groups.contains(group)));
+            let newcomers = possible_targets(image, &groups);
+            change_automation(image, |state| {
+                state.pins.retain(|group| !groups.contains(group));
+                state.newcomers.extend(newcomers);
+            });
             Ok(0)
         }
         Automate::SpreadTraffic { token, moves } => {
@@ -77,6 +83,16 @@ pub(super) fn apply(image: &mut Image, command: Automate, now_ms: i64) -> Result
             Ok(id)
         }
     }
+}
+
+/// The nodes that lack a replica of a pinned partition among `groups`. Empty below storage level 8.
+fn possible_targets(image: &Image, groups: &BTreeSet<GroupId>) -> BTreeSet<NodeId> {
+    if !image.settings.has(Level::V8) {
+        return BTreeSet::new();
+    }
+    let pinned = groups.intersection(&image.automation().pins);
+    let partitions: Vec<_> = pinned.filter_map(|group| image.placed(*group)).collect();
+    image.nodes.keys().copied().filter(|node| partitions.iter().any(|partition| !partition.is_on(*node))).collect()
 }
 
 fn start(image: &mut Image, token: u64, kind: OperationKind, moves: Vec<Move>, now_ms: i64) -> Result<u64, Error> {

@@ -46,11 +46,15 @@ impl ConfigIntake {
     ///
     /// # Errors
     /// The name is a known config with the wrong time unit or for another resource type, or the value is invalid or
-    /// exceeds this node's limits.
+    /// exceeds this node's limits. A config that only the whole cluster has cannot be set for one node.
     pub fn entry(self, resource: &ConfigResource, name: &str, value: &str) -> Result<(String, String), Error> {
         let name = config::kept_name(name);
         let value = value.trim();
         let stored = match resource.key(name) {
+            Some(_) if matches!(resource, ConfigResource::Node(_)) && config::is_cluster_wide(name) => Err(format!(
+                "{name} applies to the whole cluster, and cannot be set for {resource}: run `flotilla cluster config \
+                 set {name}=VALUE` without --node"
+            )),
             Some(key) => self.value(key, value).map_err(|error| error.to_string()),
             None => rejection(resource, name, value).map_or_else(|| Ok(config::HIDDEN.to_owned()), Err),
         };
@@ -151,6 +155,17 @@ mod tests {
     fn a_broker_config_of_share_groups_is_validated() {
         assert_eq!(INTAKE.entry(&ConfigResource::Cluster, "group.share.max.size", "20").unwrap().1, "20");
         assert!(INTAKE.entry(&ConfigResource::Cluster, "group.share.max.size", "2000").is_err());
+    }
+
+    #[test]
+    fn a_config_of_the_whole_cluster_can_be_deleted_from_a_node_but_not_set_there() {
+        let node = ConfigResource::Node(model::NodeId(2));
+        for (key, value) in [(config::REPAIR_AFTER, "5000"), (config::AUTOMATION, "false"), ("num.partitions", "3")] {
+            assert!(INTAKE.entry(&ConfigResource::Cluster, key, value).is_ok());
+            assert!(INTAKE.entry(&node, key, value).unwrap_err().message.contains("cannot be set for node 2"));
+            assert!(INTAKE.op(&node, ConfigOp { key: key.to_owned(), kind: OpKind::Delete, value: None }).is_ok());
+        }
+        assert!(INTAKE.entry(&node, config::THROTTLED_RATE, "5000").is_ok());
     }
 
     #[test]
