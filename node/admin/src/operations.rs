@@ -8,12 +8,11 @@ use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
 use axum::{Extension, Json};
 use futures::Stream;
-use futures::future::join_all;
 use model::controller::operations::MoveState;
 use model::controller::{Image, Operation, OperationKind, OperationState};
 use model::{NodeId, PartitionIndex};
 use node_cluster::access::Caller;
-use node_cluster::{Rebalancing, await_news};
+use node_cluster::{CopyProgress, Rebalancing, await_news};
 use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -79,7 +78,7 @@ pub enum Steering {
     Cancel,
 }
 
-fn view(operation: &Operation) -> OperationView {
+fn view(image: &Image, operation: &Operation, copies: &CopyProgress) -> OperationView {
     let kind = match operation.kind {
         OperationKind::Rebalance | OperationKind::AutomaticRebalance => "rebalance",
         OperationKind::Repair(_) => "repair",
@@ -109,7 +108,7 @@ fn view(operation: &Operation) -> OperationView {
         total: operation.total,
         finished: operation.finished,
         bytes: operation.bytes,
-        bytes_done: operation.bytes_done,
+        bytes_done: copies.bytes_done(image, operation),
         note: operation.note.clone(),
         moves: Vec::new(),
     }
@@ -117,7 +116,8 @@ fn view(operation: &Operation) -> OperationView {
 
 /// The operation with its moves and their progress.
 async fn whole(handles: &NodeHandles, image: &Image, operation: &Operation) -> OperationView {
-    let moves = (0..).zip(&operation.moves).map(async |(place, one)| {
+    let copies = CopyProgress::measure(&handles.cluster, image).await;
+    let moves = (0..).zip(&operation.moves).map(|(place, one)| {
         let state = match operation.done.contains(&place) {
             true if one.to.is_empty() => MoveState::Overtaken,
             true => MoveState::Done,
@@ -126,18 +126,20 @@ async fn whole(handles: &NodeHandles, image: &Image, operation: &Operation) -> O
             false => image.move_state(one),
         };
         let percent = match state {
-            MoveState::Copying => handles.cluster.operations().copied_percent(image, one).await,
+            MoveState::Copying => copies.percent(image, one),
             _ => None,
         };
         MoveView::new(one, state, percent)
     });
-    OperationView { moves: join_all(moves).await, ..view(operation) }
+    OperationView { moves: moves.collect(), ..view(image, operation, &copies) }
 }
 
 /// Lists running and recent operations
 #[utoipa::path(get, path = "/v1/operations", tag = "operations", responses((status = 200, description = "The operations, oldest first", body = Vec<OperationView>)))]
 pub async fn list(State(handles): State<NodeHandles>) -> Json<Vec<OperationView>> {
-    Json(handles.image().operations.values().map(|operation| view(operation)).collect())
+    let image = handles.image();
+    let copies = CopyProgress::measure(&handles.cluster, &image).await;
+    Json(image.operations.values().map(|operation| view(&image, operation, &copies)).collect())
 }
 
 /// Lists the partition moves that belong to no operation, such as reassignments started by Kafka tools
@@ -145,10 +147,8 @@ pub async fn list(State(handles): State<NodeHandles>) -> Json<Vec<OperationView>
 pub async fn reassignments(State(handles): State<NodeHandles>) -> Json<Vec<MoveView>> {
     let image = handles.image();
     let moves = handles.cluster.planner().external_moves().await;
-    let views = moves.iter().map(async |one| {
-        MoveView::new(one, MoveState::Copying, handles.cluster.operations().copied_percent(&image, one).await)
-    });
-    Json(join_all(views).await)
+    let copies = CopyProgress::measure(&handles.cluster, &image).await;
+    Json(moves.iter().map(|one| MoveView::new(one, MoveState::Copying, copies.percent(&image, one))).collect())
 }
 
 /// Returns an operation with its partition moves

@@ -267,7 +267,7 @@ pub struct OperationView {
     pub finished: u32,
     /// Bytes to copy.
     pub bytes: u64,
-    /// The number of bytes in completed moves.
+    /// The bytes of the completed moves, plus the part that the running moves have copied.
     pub bytes_done: u64,
     /// What the operation is waiting for, or how it ended.
     pub note: String,

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::Caller;
 use crate::metadata::news::await_news;
-use crate::operations::Observer;
+use crate::operations::{CopyProgress, Observer};
 use crate::{Base, ClusterAdmin, Error, MetadataChangeError, OperationError, Operations, Planner, SettingsChange};
 
 pub use report::{AutomationReport, AutomationStatus};
@@ -89,11 +89,17 @@ impl Automation {
     /// Says what the automatic repair and balancing does now, or why it waits, as this node sees it.
     pub async fn report(&self) -> AutomationReport {
         let image = self.base.image();
+        let mut copies = CopyProgress::default();
+        if image.automatic_operation().is_some() {
+            copies = CopyProgress::measure(&self.base, &image).await;
+        }
+
+        let image = self.base.image();
         let seen = self.observer.observe(&image);
         let situation = Situation::new(&image, &seen);
         match situation.decide(None) {
             Decision::NeedsFleet(_) => {}
-            decision => return AutomationReport::new(&image, &situation, decision),
+            decision => return AutomationReport::new(&image, &situation, decision, &copies),
         }
 
         let recent = self.planned_report.lock().clone().filter(|(at, _)| at.elapsed() < REPORT_LIFETIME);
@@ -101,7 +107,7 @@ impl Automation {
             return report;
         }
         let (image, seen, decision) = self.decide().await;
-        let report = AutomationReport::new(&image, &Situation::new(&image, &seen), decision);
+        let report = AutomationReport::new(&image, &Situation::new(&image, &seen), decision, &copies);
         *self.planned_report.lock() = Some((Instant::now(), report.clone()));
         report
     }

@@ -72,7 +72,8 @@ pub use node_peer::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, Con
 pub use node_peer::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
 pub use node_peer::rpc::reports::{Channels, DiskContents, Member, NodeState, Quorum};
 pub use operations::{
-    DrainPlan, OperationError, Operations, Planner, Reassignments, Rebalancing, TrafficMeter, check_added_replicas,
+    CopyProgress, DrainPlan, OperationError, Operations, Planner, Reassignments, Rebalancing, TrafficMeter,
+    check_added_replicas,
 };
 pub use replicas::{Difference, Digests, LocalReplicas, repair};
 pub use reports::*;

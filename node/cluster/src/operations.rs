@@ -15,6 +15,7 @@
 //!
 //! While no manual operation is running or paused, the controller's leader adds the replicas for which the cluster had
 //! too few nodes (`growth`).
+mod copy_progress;
 mod disk_limit;
 mod drain;
 mod growth;
@@ -41,13 +42,14 @@ use model::named::Named;
 use model::planted::{self, Bug};
 use model::{NodeId, PartitionIndex, limits};
 use node_base::retry::Retry;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::access::Permit;
 use crate::metadata::news::{NEWS_TIMEOUT, await_news};
 use crate::metadata::outcome;
 use crate::{Base, Cluster, ClusterAdmin, Error, Leaders, Metadata};
 
+pub use copy_progress::CopyProgress;
 pub use drain::DrainPlan;
 pub(crate) use observer::Observer;
 pub use planner::{Planner, Rebalancing};
@@ -57,8 +59,6 @@ pub use traffic::TrafficMeter;
 /// How often the controller's leader checks each running rebalance, partition move, drain and decommission, to start
 /// further reassignments and record the progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a partition's leader may take to report how much of the log a new replica has copied.
-const ANSWER: Duration = Duration::from_millis(500);
 /// How long a node may send no heartbeats before the replica moves to that node are abandoned.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(60 * limits::TARGET_TIMEOUT_MINUTES);
 /// The delay before the controller's leader tries again to add the replicas that partitions lack, after no disk had
@@ -293,16 +293,6 @@ impl Operations {
             Some(node) => reject(format!("node {node} is not registered or is down")),
             None => Ok(()),
         }
-    }
-
-    /// Returns the progress of a partition's reassignment: the percentage of the committed log entries that its slowest
-    /// new replica has copied. Returns `None` if the partition's leader does not respond.
-    pub async fn copied_percent(&self, image: &Image, one: &Move) -> Option<u8> {
-        let group = image.any_topic(&one.topic)?.partition(one.index)?.group;
-        let quorum = timeout(ANSWER, self.leaders.quorum(group)).await.ok()?.ok()?;
-        let new = quorum.members.iter().filter(|member| !one.from.contains(&member.node));
-        let held = new.map(|member| member.matched.unwrap_or(0)).min().unwrap_or(0).min(quorum.committed);
-        u8::try_from(held * 100 / quorum.committed.max(1)).ok()
     }
 
     /// Stores a new rebalance, partition move or decommission in the controller, and returns its id. The request

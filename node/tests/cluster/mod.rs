@@ -37,6 +37,7 @@ mod resets;
 mod second_cluster;
 mod sending;
 mod serving;
+mod throttled_copy;
 mod token_bindings;
 mod topics;
 mod topology;

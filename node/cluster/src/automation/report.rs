@@ -6,7 +6,7 @@ use node_base::config::units::rounded_bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::operations::guards;
+use crate::operations::{CopyProgress, guards};
 
 /// What the automatic repair and balancing is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
@@ -54,7 +54,7 @@ pub struct AutomationReport {
 }
 
 impl AutomationReport {
-    pub(super) fn new(image: &Image, situation: &Situation, decision: Decision) -> Self {
+    pub(super) fn new(image: &Image, situation: &Situation, decision: Decision, copies: &CopyProgress) -> Self {
         let policy = Policy::of(image);
         let mut report = Self {
             enabled: policy.is_enabled,
@@ -78,7 +78,7 @@ impl AutomationReport {
                 match situation.restraint(operation) {
                     Some(Restraint::Wait(guard)) => (task_of(operation), Some(guard)),
                     Some(Restraint::Obsolete) | None => {
-                        report.describe_progress(operation);
+                        report.describe_progress(operation, copies.bytes_done(image, operation));
                         return report;
                     }
                 }
@@ -101,10 +101,10 @@ impl AutomationReport {
         report
     }
 
-    fn describe_progress(&mut self, operation: &Operation) {
-        let Operation { id, finished, total, bytes, bytes_done, note, .. } = operation;
+    fn describe_progress(&mut self, operation: &Operation, bytes_done: u64) {
+        let Operation { id, finished, total, bytes, note, .. } = operation;
         let subject = self.describe_task(&task_of(operation));
-        let copied = format!("{} of {}", rounded_bytes(*bytes_done), rounded_bytes(*bytes));
+        let copied = format!("{} of {}", rounded_bytes(bytes_done), rounded_bytes(*bytes));
         let note = if note.is_empty() { String::new() } else { format!("; {note}") };
         self.status = AutomationStatus::Running;
         self.message = format!("{subject} has moved {finished} of {total} partitions ({copied}){note}");

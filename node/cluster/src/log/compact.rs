@@ -2,7 +2,9 @@
 //! expired or trimmed records around those that a cursor still needs, or a stream's removed records; in all, aborted
 //! records and markers. One pass at a time, dirtiest log first, at a bounded rate. A pass may stop anywhere. It moves
 //! more bytes than it frees only if the configs demand it, or the new keys or aborted transactions are too many, or a
-//! disk quota is nearly reached (`relief`).
+//! disk quota is nearly reached (`relief`). While a new replica copies the log, a pass starts only for space, or because
+//! the aborted transactions are too many (`copies`).
+mod copies;
 mod expiry;
 mod keys;
 mod pass;
@@ -22,6 +24,7 @@ use model::controller::{Image, Topic};
 use node_base::router::LocalPartition;
 use tokio::time::sleep;
 
+use self::copies::Copies;
 use self::expiry::Expiry;
 use self::pass::{Outcome, Pass, close_segment};
 use self::pressure::Pressure;
@@ -44,6 +47,8 @@ struct Job {
     work: Work,
     /// Total bytes ever appended.
     log_bytes: u64,
+    /// Whether writes could fail without the pass, which therefore does not wait for a copy.
+    is_urgent: bool,
 }
 
 /// Whether this node may compact a partition. A pass would take the records that a restore has yet to bring for dropped
@@ -96,6 +101,7 @@ impl Log {
         let mut later: BTreeMap<GroupId, u64> = BTreeMap::new();
         let mut relief = Relief::default();
         let mut expiry = Expiry::default();
+        let mut copies = Copies::default();
         loop {
             sleep(check_interval(&self)).await;
             Box::pin(close_old_segments(&self)).await;
@@ -115,7 +121,11 @@ impl Log {
             });
             jobs.sort_by(|a, b| b.work.dirty_ratio().total_cmp(&a.work.dirty_ratio()));
             let pins = share_pins_for(&self, &jobs).await;
+            copies.forget_ended(&self.image());
             for job in jobs {
+                if !job.is_urgent && copies.delay_pass(&self, &job.local) {
+                    continue;
+                }
                 if matches!(job.task, Task::Needed) && !pins.are_in_place(&self.image(), &job.local) {
                     continue;
                 }
@@ -129,7 +139,7 @@ impl Log {
                     }
                 }
             }
-            Box::pin(expiry.run(&self)).await;
+            Box::pin(expiry.run(&self, &mut copies)).await;
         }
     }
 
@@ -142,6 +152,7 @@ impl Log {
         }
         let crowded =
             raft.partition(|machine| compaction::crowded(self.0.aborted_max.load(Ordering::Relaxed) / 2, machine))?;
+        let is_urgent = crowded.is_some();
         let (task, work) = match (self.compaction_of(&local), crowded) {
             (Some(rules), Some(crowded)) if rules.lag_ms_min == 0 => (Task::Newest(rules), crowded),
             (Some(rules), crowded) => match raft.compactable(&rules, now_ms) {
@@ -160,7 +171,7 @@ impl Log {
             }
         };
         let log_bytes = raft.partition(|machine| machine.state().log_bytes)?;
-        Some(Job { local, task, work, log_bytes })
+        Some(Job { local, task, work, log_bytes, is_urgent })
     }
 
     /// The compaction rules of a partition's topic. A queue is never compacted by key, whatever its configs say: every

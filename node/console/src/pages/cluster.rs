@@ -4,6 +4,7 @@ use maud::{Html, html};
 use model::controller::{Operation, OperationKind, OperationState};
 use model::{GroupId, NodeId};
 use node_base::config::units::{SeekTo, StartPosition};
+use node_cluster::CopyProgress;
 use node_cluster::log::LogState;
 
 use super::automation;
@@ -103,15 +104,16 @@ fn raft(request: &Request, state: &LogState) -> Html {
 pub async fn operations(request: &Request) -> Result<Page> {
     let overview = Box::pin(automation::overview(request)).await;
     let image = request.handles.image();
+    let copies = CopyProgress::measure(&request.handles.cluster, &image).await;
     let body = html! {
         (overview)
         @if image.operations.is_empty() { div.card { p.empty { "No operation has run recently." } } }
-        @for one in image.operations.values().rev() { (operation(request, one)) }
+        @for one in image.operations.values().rev() { (operation(request, one, copies.bytes_done(&image, one))) }
     };
     Ok(Page::live("operations", "Operations", button("rebalance?step=plan", "Rebalance"), body))
 }
 
-fn operation(request: &Request, operation: &Operation) -> Html {
+fn operation(request: &Request, operation: &Operation, bytes_done: u64) -> Html {
     let Operation { id, total, finished, .. } = *operation;
     let kind = match operation.kind {
         OperationKind::Rebalance => "Rebalance".to_owned(),
@@ -136,7 +138,7 @@ fn operation(request: &Request, operation: &Operation) -> Html {
             progress aria-label="Progress" value=(finished) max=(total.max(1)) {}
             span {
                 (count(finished)) " of " (count(total)) " partitions"
-                @if operation.bytes > 0 { ", " (bytes(operation.bytes_done)) " of " (bytes(operation.bytes)) }
+                @if operation.bytes > 0 { ", " (bytes(bytes_done)) " of " (bytes(operation.bytes)) }
             }
             @if operation.state == OperationState::Running { (steer("pause", "Pause")) }
             @if operation.state == OperationState::Paused { (steer("resume", "Resume")) }

@@ -13,6 +13,7 @@ use model::partition::PartitionMachine;
 use node_base::router::LocalPartition;
 use tokio::time::Instant;
 
+use super::copies::Copies;
 use super::pass::{Outcome, Pass};
 use super::selection::Task;
 use super::{check_interval, may_compact, report, rules_with_lag};
@@ -34,7 +35,7 @@ pub(super) struct Expiry {
 
 impl Expiry {
     /// Runs the passes that are due. Starts none after one check interval, so that other passes get their turn.
-    pub(super) async fn run(&mut self, log: &Log) {
+    pub(super) async fn run(&mut self, log: &Log, copies: &mut Copies) {
         let until = Instant::now() + check_interval(log);
         let earlier = std::mem::take(&mut self.scans);
         for local in log.router.locals() {
@@ -45,7 +46,7 @@ impl Expiry {
             let Some(work) = local.raft().partition(idle_work).flatten() else { continue };
 
             let mut scan = earlier.get(&local.group()).copied().filter(|scan| scan.end == work.end);
-            if Instant::now() < until {
+            if Instant::now() < until && !copies.delay_pass(log, &local) {
                 scan = drop_if_due(log, &local, rules, work, scan).await;
             }
             if let Some(scan) = scan {

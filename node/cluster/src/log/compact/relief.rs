@@ -123,7 +123,7 @@ impl Relief {
         }
         let Plan { work, deletions } = plan;
         let Some(log_bytes) = local.raft().partition(|machine| machine.state().log_bytes) else { return false };
-        let job = Job { local: local.clone(), task, work, log_bytes };
+        let job = Job { local: local.clone(), task, work, log_bytes, is_urgent: true };
         if key.is_held_back {
             let pins = share_pins_for(log, std::slice::from_ref(&job)).await;
             if !pins.are_in_place(&log.image(), local) {
