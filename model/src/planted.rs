@@ -201,6 +201,7 @@ bugs! {
     RebalanceRepeats = "an automatic rebalance starts without a new node",
     PinIgnored = "an automatic rebalance moves a partition that an operator has placed",
     AutomaticCopiesUnlimited = "a node receives any number of large automatic copies at a time",
+    MetadataThrottled = "the throttle of copies also delays the metadata of the nodes that do not vote (declarations time out)",
     CancelNotHeld = "the automation repeats at once what an operator has cancelled",
     AutomationIgnoresSwitch = "the automation moves replicas although it is disabled",
     LostVoterDropped = "a voter of the controller that stays down loses its seat although no node can take it",

@@ -22,6 +22,7 @@ mod runbook;
 pub mod scenarios;
 mod setup;
 mod shared;
+mod throttled_moves;
 mod tuning;
 mod workload;
 mod world;

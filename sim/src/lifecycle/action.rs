@@ -141,6 +141,8 @@ pub enum Action {
     Wait,
     /// The operator limits the rate of copies until the runbook lifts the limit, so that operations take many seconds.
     Throttle,
+    /// For a while, the ballast moves under a throttle, and clients change the metadata through a node without a vote.
+    ThrottledMoves,
     /// The automation is paused for a while.
     PauseAutomation,
     /// For a while, `nodes` cannot exchange packets with the nodes in `from`, or with all others if that is empty.

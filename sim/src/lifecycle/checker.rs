@@ -8,6 +8,7 @@ pub mod intact_serves;
 pub mod leaderless_reported;
 pub mod logs_replicated;
 mod loss_repaired;
+pub mod metadata_prompt;
 pub mod one_cluster;
 mod plan_reached;
 mod reserve_kept;

@@ -13,7 +13,7 @@ use super::action::Action;
 use super::shared::{SharedWorld, run_all};
 use super::tuning::{ACTIONS_END, AFTERMATH, PRECONDITION_TIMEOUT};
 use super::world::World;
-use super::{machines, operator, repair_obstacles, rules, runbook};
+use super::{machines, operator, repair_obstacles, rules, runbook, throttled_moves};
 use crate::fault::Fault;
 use crate::schedule::Act;
 
@@ -141,6 +141,7 @@ async fn carry_out(world: &SharedWorld, action: &Action, hosts: &[u32], duration
             true
         }
         Action::Throttle => operator::throttle(world).await,
+        Action::ThrottledMoves => throttled_moves::run(world, length).await,
         Action::PauseAutomation => operator::pause_automation(world, length).await,
         Action::Split { ref nodes, ref from } => machines::split(world, nodes, from, length).await,
         Action::Upgrade { .. } => machines::upgrade(world, hosts[0], length).await,

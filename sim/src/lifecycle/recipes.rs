@@ -60,6 +60,7 @@ pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
             generator.then(AT_ONCE, Action::Lose { node: 3 });
             generator.then(3_000..4_000, Action::Recover { interrupt_ms: None });
         }
+        Bug::MetadataThrottled => generator = throttled(seed),
         Bug::CappedReplicationStays => generator = grown(seed),
         Bug::HealthOmitsLeaderless => {
             for node in [2, 3] {
@@ -83,6 +84,14 @@ fn grown(seed: u64) -> Generator {
         generator.then(AT_ONCE, Action::Join { node, reuses_address: false });
     }
     generator.then_for(AT_ONCE, 4_000..5_000, Action::Wait);
+    generator
+}
+
+/// Each of the three voters leads a ballast partition, so the controller's leader sends one of the copies.
+fn throttled(seed: u64) -> Generator {
+    let mut generator = Generator::new(seed, 4);
+    generator.layout.founders = 3;
+    generator.then_for(AT_ONCE, 5_000..6_000, Action::ThrottledMoves);
     generator
 }
 

@@ -27,6 +27,7 @@ pub fn hosts_for(world: &World, action: &Action) -> Option<Vec<u32>> {
         Action::Drain { .. } | Action::Suspend | Action::Cancel | Action::AwaitOperations => (true, Vec::new()),
         Action::Wait | Action::Throttle | Action::PauseAutomation => (true, Vec::new()),
         Action::Split { .. } => (is_calm(world) && are_disks_intact(world), world.all_hosts().collect()),
+        Action::ThrottledMoves => (is_settled(world) && are_disks_intact(world), world.all_hosts().collect()),
         Action::FillDisk { node } => (world.host_of(node).is_some(), Vec::new()),
         Action::CrowdDisks { .. } => (true, Vec::new()),
         Action::CrashLoop { node, .. } => (true, vec![ready_host(world, node)?]),

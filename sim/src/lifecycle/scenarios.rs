@@ -239,6 +239,12 @@ pub fn schedule(seed: u64) -> Schedule {
         replace_first_disk(&mut generator);
     }
     repairs::add(&mut generator);
+    // Clusters of these sizes have a node that is no voter of the controller.
+    if matches!(generator.layout.nodes, 4 | 6 | 7) && generator.chance(25) {
+        generator.scenario = "throttled moves".to_owned();
+        generator.at_ms = 0;
+        generator.then_for(AT_ONCE, 3_000..6_000, Action::ThrottledMoves);
+    }
     generator.finish()
 }
 

@@ -217,7 +217,7 @@ def script_of_0_4_0_works_during_an_automatic_rebalance() -> None:
     cluster = OpenCluster(count=3, records=5_000)
     cluster.cli("cluster", "config", "unset", "rebalance.after.ms")
     cluster.join(4, 5)
-    # No copy can finish at this rate. It would also starve the controller's learners, but `join` leaves none.
+    # No copy can finish at this rate.
     cluster.cli("cluster", "config", "set", "leader.replication.throttled.rate=1000", "rebalance.after.ms=1000")
 
     automatic, move = await_automatic_copy(cluster)
