@@ -74,6 +74,13 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} is running but is not ready to serve clients. Check /readyz on that node for the reason."
           runbook: docs/runbook.md#a-node-is-not-ready
+      - alert: MetadataStale
+        expr: flotilla:findings{kind="metadata_stale"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} nodes are behind the cluster's metadata, so their clients see old topics and permissions. Find them with `flotilla cluster health`, and check their disks and their links to the controller's leader."
+          runbook: docs/runbook.md#a-node-has-stale-metadata
       - alert: FoundersMissing
         expr: flotilla:findings{kind="founders_missing"} > 0
         for: 5m

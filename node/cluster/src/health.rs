@@ -9,6 +9,7 @@
 //! This module only reports why a node is not ready, and closes no connection. The submodule `log` logs events such as
 //! a lost quorum. This file also reports the node's version and resource usage to other nodes.
 mod log;
+mod stale_metadata;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -23,6 +24,7 @@ use node_peer::rpc::reports::NodeState;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::stale_metadata::StaleMetadata;
 use crate::access::Access;
 use crate::{Base, Membership, Metadata, Readiness};
 
@@ -65,11 +67,12 @@ pub struct Health {
     progress: Arc<Progress>,
     /// Limits the rate of the log lines about published messages that a queue has rejected.
     nacks: Arc<LogLimit>,
+    stale_metadata: Arc<Mutex<StaleMetadata>>,
 }
 
 impl Health {
     pub(crate) fn new(base: Arc<Base>, access: Access, metadata: Metadata) -> Self {
-        Self { base, access, metadata, progress: Arc::default(), nacks: Arc::default() }
+        Self { base, access, metadata, progress: Arc::default(), nacks: Arc::default(), stale_metadata: Arc::default() }
     }
 
     /// Returns the result for the HTTP endpoint `/readyz`: whether this node is ready for client traffic, and if not, a
@@ -122,6 +125,11 @@ impl Health {
     pub fn stalls(&self, node: NodeId) -> bool {
         let slack = self.base.router.peer(node).map_or_else(|| self.base.router.slack(), |peer| peer.slack);
         self.base.is_alive(node) && !slack.is_zero()
+    }
+
+    /// The running nodes whose copy of the metadata is several seconds behind that of the controller's leader.
+    pub fn nodes_with_stale_metadata(&self) -> Vec<NodeId> {
+        self.stale_metadata.lock().nodes()
     }
 
     /// If this node cannot reach a majority of the controller's voters, returns the unreachable ones. Otherwise returns

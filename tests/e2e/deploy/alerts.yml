@@ -127,6 +127,19 @@ tests:
         eval_time: 7m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: the metadata of a node is stale
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="metadata_stale"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="metadata_stale"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MetadataStale", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="MetadataStale", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: a running node has failed
     interval: 1m
     input_series:

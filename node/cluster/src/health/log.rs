@@ -36,6 +36,7 @@ impl Health {
             // Called only for its side effect: it records when the controller last had a leader, so that a readiness
             // check can tell a short election from a lasting loss of the leader.
             let _noted = self.controller_fault();
+            self.stale_metadata.lock().check(&self.base);
             self.log_nodes(&mut down);
             self.log_majority(&down, &mut minority);
             if images.has_changed().unwrap_or(false) {

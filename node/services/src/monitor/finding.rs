@@ -60,6 +60,8 @@ pub enum Finding {
     CertificateInvalid { node: u32, reason: String },
     /// A node is running but is not ready to serve clients.
     NodeUnready { node: u32, reason: String },
+    /// A node is running, but its copy of the metadata is more than five seconds behind the controller's leader.
+    MetadataStale { node: u32 },
     /// `flotilla cluster recover` is running, or was interrupted.
     RecoveryUnfinished,
     /// Within the last hour, a second process at the peer address `address` used the id of a running node.
@@ -192,6 +194,7 @@ impl Finding {
             | Self::IssuerUnreachable { node, .. }
             | Self::CopyWaiting { node, .. }
             | Self::NodeUnready { node, .. }
+            | Self::MetadataStale { node }
             | Self::NodeStalls { node }
             | Self::ClockWrong { node, .. }
             | Self::Drained { node }

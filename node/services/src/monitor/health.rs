@@ -223,6 +223,7 @@ impl Monitor {
 
         self.judge_nodes(nodes, &mut findings);
         add_faults(&mut findings, self.node_id(), self.node_faults(nodes));
+        add_stale_metadata(&mut findings, self.cluster.health().nodes_with_stale_metadata());
         self.judge_clocks(&mut findings);
         self.judge_replicas(nodes.len(), &mut findings);
         findings.extend(ambiguous_bindings(&self.cluster));
@@ -353,6 +354,23 @@ fn add_faults(findings: &mut Vec<Finding>, me: NodeId, faults: BTreeMap<NodeId, 
     }
 }
 
+/// Adds a finding for each of the `stale` nodes, unless another finding already explains why it gets no metadata.
+fn add_stale_metadata(findings: &mut Vec<Finding>, stale: Vec<NodeId>) {
+    for NodeId(node) in stale {
+        let explains = |finding: &Finding| match finding {
+            Finding::NoMajority { .. } | Finding::NoController => true,
+            Finding::LinkCut { nodes } => nodes.contains(&node),
+            Finding::NodeDown { .. } | Finding::NodeFailed { .. } | Finding::NodeUnready { .. } => {
+                finding.node() == Some(node)
+            }
+            _ => false,
+        };
+        if !findings.iter().any(explains) {
+            findings.push(Finding::MetadataStale { node });
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -363,6 +381,14 @@ mod tests {
         add_faults(&mut findings, NodeId(1), BTreeMap::from([(NodeId(node), fault)]));
         assert!(findings.iter().all(|finding| MEASURED.contains(&finding.kind())));
         findings.iter().map(|finding| finding.kind().name).collect()
+    }
+
+    #[test]
+    fn stale_metadata_is_reported_unless_its_cause_is() {
+        let mut findings = vec![Finding::LinkCut { nodes: [1, 2] }, Finding::NodeDown { node: 3 }];
+        add_stale_metadata(&mut findings, [2, 3, 4].map(NodeId).to_vec());
+        assert_eq!(findings[2..], [Finding::MetadataStale { node: 4 }]);
+        assert!(MEASURED.contains(&findings[2].kind()));
     }
 
     #[test]

@@ -28,6 +28,7 @@ impl Finding {
             Self::SharedAddress { .. } => "#clients-cannot-connect",
             Self::CertificateInvalid { .. } => "#a-tls-certificate-expires-soon-or-has-expired",
             Self::NodeUnready { .. } => "#a-node-is-not-ready",
+            Self::MetadataStale { .. } => "#a-node-has-stale-metadata",
             Self::DuplicateNode { .. } => "#a-second-process-uses-a-nodes-id",
             Self::FoundersMissing { .. } => "#the-cluster-does-not-form",
             Self::UnderReplicated { .. } => "#partitions-are-under-replicated",

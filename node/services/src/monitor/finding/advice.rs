@@ -29,6 +29,7 @@ impl Finding {
             Self::NodeDown { .. } => "Start the node, or check the network. The node catches up automatically.",
             Self::NodeFailed { fault, .. } | Self::NodeSlow { fault, .. } => fault_advice(*fault),
             Self::LinkCut { .. } => "Check the network between their peer ports, including firewalls and the MTU.",
+            Self::MetadataStale { .. } => "Check the node's disk, and its link to the controller's leader.",
             Self::SharedAddress { .. } => "Give each node its own address in the `advertise` settings.",
             Self::CertificateInvalid { .. } => CERTIFICATE_ADVICE,
             Self::IssuerUnreachable { .. } => "Check the issuer, and the node's `oauth` settings.",

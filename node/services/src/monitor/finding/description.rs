@@ -32,6 +32,7 @@ impl Finding {
             Self::IssuerUnreachable { node, reason } => format!("node {node} cannot fetch the keys of {reason}"),
             Self::AmbiguousBindings { users } => access::describe_ambiguous_bindings(users),
             Self::NodeUnready { node, reason } => format!("node {node} is not ready: {reason}"),
+            Self::MetadataStale { node } => format!("node {node} is more than 5 s behind the cluster's metadata"),
             Self::RecoveryUnfinished => "a recovery from a lost majority is running or was interrupted".to_owned(),
             Self::DuplicateNode { node, address } => {
                 format!("a second process at {address} used the id of the running node {node}, and was rejected")
