@@ -190,9 +190,8 @@ impl Automation {
 
             // Every move changes the image twice, and a plan can have thousands of moves. Only another operation needs
             // a limit before the next check.
-            let id_of = |image: &Image| image.automatic_operation().map(|operation| operation.id);
-            let known = id_of(&image);
-            let replaced = images.wait_for(|new| id_of(new) != known);
+            let known = image.automatic_operation().map(|operation| operation.id);
+            let replaced = images.wait_for(|new| new.automatic_operation().map(|operation| operation.id) != known);
             let is_closed = timeout(CHECK_INTERVAL, replaced).await.is_ok_and(|waited| waited.is_err());
             if is_closed {
                 std::future::pending::<()>().await;

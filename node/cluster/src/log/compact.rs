@@ -2,8 +2,8 @@
 //! expired or trimmed records around those that a cursor still needs, or a stream's removed records; in all, aborted
 //! records and markers. One pass at a time, dirtiest log first, at a bounded rate. A pass may stop anywhere. It moves
 //! more bytes than it frees only if the configs demand it, or the new keys or aborted transactions are too many, or a
-//! disk quota is nearly reached (`relief`). While a new replica copies the log, a pass starts only for space, or because
-//! the aborted transactions are too many (`copies`).
+//! disk quota is nearly reached (`relief`). While a new replica copies the log, a pass starts only for space, or
+//! because the aborted transactions are too many (`copies`).
 mod copies;
 mod expiry;
 mod keys;

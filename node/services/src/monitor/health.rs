@@ -136,7 +136,7 @@ impl Monitor {
 
     /// Updates the metrics of health and of transactions. It knows only this node's readiness, bounds, certificate and
     /// partitions. It asks only the coordinators of transactions that are open for a minute, and all nodes about the
-    /// archive while that is on, and about their replicas while an automatic repair or rebalance copies or needs a plan.
+    /// archive while that is on, and about their replicas while an automatic operation copies or needs a plan.
     pub async fn show_health(&self) {
         let (long, archive, automation) = tokio::join!(
             self.show_transactions(),
