@@ -330,7 +330,6 @@ impl Operations {
             let disks = self.base.disk_spaces();
             let mut scheduler = Scheduler::new(&image, |node| self.target_state(node, &disks));
             scheduler.full_disks = growth::full_disks(&disks);
-            scheduler.throttle = self.lowest_throttle(&image);
             for operation in image.open_operations() {
                 let advanced = match operation.kind {
                     _ if operation.state != OperationState::Running => self.drop_deleted(&image, operation).await,
@@ -357,6 +356,7 @@ impl Operations {
         operation: &Operation,
         scheduler: &mut Scheduler<'_>,
     ) -> Result<(), OperationError> {
+        scheduler.throttle = self.lowest_throttle(image);
         if operation.kind.is_automatic() {
             scheduler.directive = self.directive(operation);
         }
@@ -530,7 +530,12 @@ impl Operations {
         let Some(operation) = before else { return Ok(()) };
         let copying = operation.left().filter(|(_, one)| image.move_state(one) == MoveState::Copying);
         let copying: Vec<&Move> = copying.map(|(_, one)| one).collect();
-        let back = copying.iter().map(|one| change(&image, one, Wanted::Before)).collect();
+        self.revert(&image, &copying).await
+    }
+
+    /// Returns the partitions of running moves to their original replicas and preferred leaders.
+    async fn revert(&self, image: &Image, copying: &[&Move]) -> Result<(), OperationError> {
+        let back = copying.iter().map(|one| change(image, one, Wanted::Before)).collect();
         self.alter(back).await?;
 
         // The metadata does not keep the original order of the replicas, which decides the preferred leader.
