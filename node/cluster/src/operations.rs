@@ -357,6 +357,9 @@ impl Operations {
         scheduler: &mut Scheduler<'_>,
     ) -> Result<(), OperationError> {
         scheduler.throttle = self.lowest_throttle(image);
+        if Scheduler::needs_sizes(operation) {
+            scheduler.sizes = Some(self.planner.recent_sizes().await);
+        }
         if operation.kind.is_automatic() {
             scheduler.directive = self.directive(operation);
         }

@@ -15,14 +15,15 @@
 //! Invariant: a move starts only within the limits of `slots`. The copies of paused operations count too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::slots::Slots;
 use super::{MoveState, Operation, OperationKind, Progress};
 use crate::balance::{self, Fleet, Move};
 use crate::controller::internal::has_shard_replication;
 use crate::controller::{Duty, Image};
-use crate::ids::{NodeId, PartitionIndex};
-use crate::limits::TARGET_TIMEOUT_MINUTES;
+use crate::ids::{GroupId, NodeId, PartitionIndex};
+use crate::limits::{MOVES_AT_ONCE, SMALL_MOVE_BYTES_MAX, TARGET_TIMEOUT_MINUTES};
 use crate::planted::{self, Bug};
 
 /// The most partition names in one list of an operation's status text, such as the list of skipped moves. The text is
@@ -111,6 +112,8 @@ pub struct Scheduler<'a> {
     started: Vec<Move>,
     /// The lowest limit on the rate of copies, in bytes per second.
     pub throttle: Option<u64>,
+    /// The present bytes of each log. Without them, the sizes in the plan decide which moves are small.
+    pub sizes: Option<Arc<BTreeMap<GroupId, u64>>>,
     /// Whether the automatic repair or rebalance, if one is running, may start further moves.
     pub directive: Directive,
     /// The nodes whose disk is too full for the replicas that partitions lack.
@@ -131,6 +134,7 @@ impl<'a> Scheduler<'a> {
             targets,
             started: Vec::new(),
             throttle: None,
+            sizes: None,
             directive: Directive::Proceed,
             full_disks: BTreeSet::new(),
         }
@@ -142,6 +146,13 @@ impl<'a> Scheduler<'a> {
         let may_replace =
             matches!(operation.kind, OperationKind::Decommission(_)) || planted::is(Bug::PausedTargetGivenUp);
         may_replace && operation.left().any(|(_, one)| self.is_given_up(operation, one))
+    }
+
+    /// Whether the caller must set [`Self::sizes`] before a round of `operation`. A plan can be days old, and counts a
+    /// log whose nodes did not respond as empty. A few copies that are small only in the plan do no harm.
+    pub fn needs_sizes(operation: &Operation) -> bool {
+        let copies = operation.left().map(|(_, one)| one).filter(|one| one.targets().next().is_some());
+        copies.filter(|one| one.bytes <= SMALL_MOVE_BYTES_MAX).count() > MOVES_AT_ONCE
     }
 
     /// Decides which partition moves of `operation` to start, and which have finished. A move to a long-dead or
@@ -183,8 +194,8 @@ impl<'a> Scheduler<'a> {
                     }
                 }
                 (_, Some((target, node))) => drop(obstacles.insert(target.describe(node))),
-                (MoveState::Waiting, None) if may_start && slots.has_room_for(one) => {
-                    slots.occupy(one);
+                (MoveState::Waiting, None) if may_start && slots.has_room_for(one, self.bytes_of(one)) => {
+                    slots.occupy(one, self.bytes_of(one));
                     round.starts.insert(place, one.clone());
                 }
                 (MoveState::Waiting | MoveState::Copying, None) => {}
@@ -219,10 +230,18 @@ impl<'a> Scheduler<'a> {
         let mut slots = Slots::new(is_automatic, self.throttle);
         for one in running {
             if counts(one) {
-                slots.occupy(one);
+                slots.occupy(one, self.bytes_of(one));
             }
         }
         slots
+    }
+
+    /// The bytes that a move has to copy. A log that no node has reported counts as large.
+    fn bytes_of(&self, one: &Move) -> u64 {
+        let Some(sizes) = &self.sizes else { return one.bytes };
+        let partition = self.image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index));
+        let log_bytes = partition.and_then(|partition| sizes.get(&partition.group)).copied().unwrap_or(u64::MAX);
+        one.bytes.max(log_bytes.saturating_mul(one.targets().count() as u64))
     }
 
     /// The partitions that `operation` must leave to other operations, unless it is already copying them. Otherwise,
@@ -272,7 +291,7 @@ impl<'a> Scheduler<'a> {
         // concurrent moves, because it resumes if the node returns. If stuck moves leave room for no other move, the
         // operation must fail.
         let stuck = self.slots(operation, |one| self.is_given_up(operation, one));
-        if left.iter().any(|(place, one)| !given_up.contains(place) && stuck.has_room_for(one)) {
+        if left.iter().any(|(place, one)| !given_up.contains(place) && stuck.has_room_for(one, self.bytes_of(one))) {
             return Standing::Unfinished;
         }
 

@@ -30,8 +30,9 @@ impl Slots {
         Self { is_automatic, small_bytes_max, small: 0, large: 0, incoming: BTreeMap::new() }
     }
 
-    pub(super) fn occupy(&mut self, one: &Move) {
-        if one.bytes <= self.small_bytes_max {
+    /// `bytes` is what the move has to copy, which can be more than its plan says.
+    pub(super) fn occupy(&mut self, one: &Move, bytes: u64) {
+        if bytes <= self.small_bytes_max {
             self.small += 1;
             return;
         }
@@ -41,8 +42,8 @@ impl Slots {
         }
     }
 
-    pub(super) fn has_room_for(&self, one: &Move) -> bool {
-        if one.bytes <= self.small_bytes_max {
+    pub(super) fn has_room_for(&self, one: &Move, bytes: u64) -> bool {
+        if bytes <= self.small_bytes_max {
             return self.small < SMALL_MOVES_AT_ONCE;
         }
         if !self.is_automatic {

@@ -5,6 +5,7 @@
 //! does not respond, the partition sizes that other nodes report are used.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::balance::{self, Carrier, Disks, Fleet, Move, Piece, Plan, Risk};
 use model::controller::operations::MoveState;
@@ -12,6 +13,8 @@ use model::controller::{Duty, Image};
 use model::planted::{self, Bug};
 use model::{GroupId, NodeId, PartitionIndex, limits};
 use node_peer::rpc::requests::{Sizes, Traffic};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::traffic::TrafficMeter;
 use crate::leadership::backlog::{self, CutLinks, Measurement};
@@ -21,6 +24,14 @@ use crate::{Base, Leaders, LocalReplicas, Nodes};
 /// Kafka's name for the controller's log. Operators see this name if stopping a node would cost the controller its
 /// majority.
 const CONTROLLER: &str = "__cluster_metadata";
+/// How long the sizes of the logs are reused to tell small moves from large ones.
+const SIZES_LIFETIME: Duration = Duration::from_secs(2);
+
+/// The bytes of each log, as last collected.
+struct RecentSizes {
+    collected_at: Instant,
+    bytes: Arc<BTreeMap<GroupId, u64>>,
+}
 
 /// What a manual rebalance evens out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,11 +93,12 @@ pub struct Planner {
     replicas: LocalReplicas,
     leaders: Leaders,
     traffic: TrafficMeter,
+    recent_sizes: Arc<Mutex<Option<RecentSizes>>>,
 }
 
 impl Planner {
     pub(crate) fn new(base: Arc<Base>, nodes: Nodes, replicas: LocalReplicas, leaders: Leaders) -> Self {
-        Self { traffic: TrafficMeter::new(base.clone()), base, nodes, replicas, leaders }
+        Self { traffic: TrafficMeter::new(base.clone()), base, nodes, replicas, leaders, recent_sizes: Arc::default() }
     }
 
     pub fn traffic(&self) -> &TrafficMeter {
@@ -148,6 +160,19 @@ impl Planner {
             *known = bytes.max(*known);
         }
         sizes
+    }
+
+    /// Like [`Self::sizes`], for a caller that asks several times a second.
+    pub(super) async fn recent_sizes(&self) -> Arc<BTreeMap<GroupId, u64>> {
+        if let Some(recent) = self.recent_sizes.lock().as_ref()
+            && recent.collected_at.elapsed() < SIZES_LIFETIME
+        {
+            return recent.bytes.clone();
+        }
+
+        let bytes = Arc::new(self.sizes().await);
+        *self.recent_sizes.lock() = Some(RecentSizes { collected_at: Instant::now(), bytes: bytes.clone() });
+        bytes
     }
 
     /// Computes the reassignments that spread replicas, leaders or traffic evenly over the nodes, without starting

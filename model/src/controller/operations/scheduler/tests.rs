@@ -352,6 +352,25 @@ fn small_moves_run_in_larger_numbers_unless_a_throttle_is_low() {
 }
 
 #[test]
+fn a_move_is_large_if_its_log_has_grown_or_its_size_is_unknown() {
+    let mut world = World { move_bytes: 0, ..World::new() };
+    world.start(OperationKind::Rebalance, 0..PARTITIONS, |_| 4);
+    let image = world.machine.image();
+    let operation = &image.operations[&1];
+    assert!(Scheduler::needs_sizes(operation));
+
+    let partitions = &image.topic("t").unwrap().partitions;
+    let cases =
+        [(Some(SMALL_MOVE_BYTES_MAX), partitions.len()), (Some(LARGE_BYTES), MOVES_AT_ONCE), (None, MOVES_AT_ONCE)];
+    for (bytes, expected) in cases {
+        let sizes = partitions.iter().filter_map(|partition| Some((partition.group, bytes?))).collect();
+        let mut scheduler = Scheduler::new(&image, |_| TargetState::Ready);
+        scheduler.sizes = Some(Arc::new(sizes));
+        assert_eq!(scheduler.round(operation, None).starts.len(), expected, "{bytes:?}");
+    }
+}
+
+#[test]
 fn manual_operations_share_their_limits_within_one_check_and_small_moves_pass_large_ones() {
     let mut world = World::new();
     world.start(OperationKind::Move, 0..5, |_| 4);
