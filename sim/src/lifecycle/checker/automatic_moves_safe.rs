@@ -1,6 +1,6 @@
 //! C8: an automatic move keeps the number of its partition's replicas and racks. A repair replaces only the lost node,
-//! and a rebalance moves no pinned partition. A node receives at most two large automatic copies at a time. Partitions
-//! of the simulation are large only under a throttle.
+//! and a rebalance moves no pinned partition. A node receives at most two large automatic copies at a time, and at
+//! most 64 small ones run. Partitions of the simulation are large only under a throttle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,12 +11,15 @@ use model::config::THROTTLED_RATE;
 use model::controller::operations::MoveState;
 use model::controller::{Image, Operation, OperationKind};
 
+use crate::lifecycle::tuning::THROTTLE_BYTES_PER_SECOND;
 use crate::lifecycle::world::World;
 
 const NAME: &str = "C8 AutomaticMovesSafe";
 const COPIES_PER_NODE_MAX: usize = 2;
-/// Under the simulation's throttle, a move of more bytes is certainly large.
-const SMALL_BYTES_MAX: u64 = 1 << 10;
+const SMALL_COPIES_MAX: usize = 64;
+const SMALL_BYTES_MAX: u64 = 1 << 20;
+/// Under a throttle, all small copies together take at most one second.
+const THROTTLED_SMALL_BYTES_MAX: u64 = THROTTLE_BYTES_PER_SECOND / SMALL_COPIES_MAX as u64;
 
 /// Something that the automation has just done.
 pub struct Step {
@@ -67,12 +70,11 @@ impl AutomaticSteps {
                     steps.push(Step { operation: operation.clone(), started: Some(one.clone()) });
                 }
             }
-            if self.throttled.contains(&operation.token)
-                && let Some(node) = overloaded_target(&image, operation)
-            {
-                world.violate(format!(
-                    "{NAME}: node {node} receives over {COPIES_PER_NODE_MAX} large automatic copies at once"
-                ));
+
+            let has_throttle = self.throttled.contains(&operation.token);
+            let small_bytes_max = if has_throttle { THROTTLED_SMALL_BYTES_MAX } else { SMALL_BYTES_MAX };
+            if let Some(excess) = excess_of_copies(&image, operation, small_bytes_max) {
+                world.violate(format!("{NAME}: {excess}"));
             }
         }
         steps
@@ -109,10 +111,16 @@ fn fault_of_move(before: &Image, kind: OperationKind, one: &Move) -> Option<&'st
     }
 }
 
-fn overloaded_target(image: &Image, operation: &Operation) -> Option<NodeId> {
+fn excess_of_copies(image: &Image, operation: &Operation, small_bytes_max: u64) -> Option<String> {
     let copying = operation.left().map(|(_, one)| one).filter(|one| image.move_state(one) == MoveState::Copying);
-    let large = copying.filter(|one| one.bytes > SMALL_BYTES_MAX && !is_moved_manually(image, one));
-    let targets: Vec<NodeId> = large.flat_map(Move::targets).collect();
+    let automatic = copying.filter(|one| !is_moved_manually(image, one));
+    let (small, large): (Vec<&Move>, Vec<&Move>) = automatic.partition(|one| one.bytes <= small_bytes_max);
+    if small.len() > SMALL_COPIES_MAX {
+        return Some(format!("over {SMALL_COPIES_MAX} small automatic copies run at once"));
+    }
+
+    let targets: Vec<NodeId> = large.into_iter().flat_map(Move::targets).collect();
     let incoming = |node: &NodeId| targets.iter().filter(|target| *target == node).count();
-    targets.iter().copied().find(|node| incoming(node) > COPIES_PER_NODE_MAX)
+    let node = targets.iter().copied().find(|node| incoming(node) > COPIES_PER_NODE_MAX)?;
+    Some(format!("node {node} receives over {COPIES_PER_NODE_MAX} large automatic copies at once"))
 }
