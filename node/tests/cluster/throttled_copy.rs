@@ -18,14 +18,20 @@ use crate::cluster::world::{World, append_batch, eventually, ready, topic_as};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Writes 3 MB. A new replica gets its first MiB at once, and counts as caught up when it lacks another MiB.
+/// Writes 6 MB, so that a copy has much left to do after its first requests.
 async fn write_all_keys(brokers: &[&NodeHandles], partition: PartitionRef) {
-    for key in 0..6_u8 {
+    for key in 0..12_u8 {
         let value = vec![key; 500_000];
         let mut batch = BatchBuilder::new(Compression::None);
         batch.push(1_000, Some(&[key][..]), Some(value.as_slice()));
         append_batch(brokers, partition, batch.build().unwrap()).await;
     }
+}
+
+async fn throttle(handles: &NodeHandles, bytes_per_second: u64) {
+    let set = [(THROTTLED_RATE.to_owned(), bytes_per_second.to_string())].into();
+    let change = SettingsChange { set, ..SettingsChange::default() };
+    handles.cluster.settings().change(&Caller::owner(), change).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,14 +58,14 @@ async fn compaction_waits_for_a_copy_and_a_cancellation_keeps_the_preferred_lead
     topic_as(&brokers, new).await;
     write_all_keys(&brokers, partition).await;
 
-    let set = [(THROTTLED_RATE.to_owned(), "10000".to_owned())].into();
-    let throttle = SettingsChange { set, ..SettingsChange::default() };
-    handles.cluster.settings().change(&Caller::owner(), throttle).await.unwrap();
+    // A request that the new replica rejects uses up the rate too, so the copy begins at a rate that allows a retry.
+    let v1 = V1::of(&nodes[0]).await;
+    throttle(handles, 300_000).await;
     let admin = operating(&handles.cluster);
     let id = admin.move_partition("table", PartitionIndex(0), [4, 2, 3].map(NodeId).to_vec()).await.unwrap();
 
-    let v1 = V1::of(&nodes[0]).await;
     let shown = v1.until(&format!("/v1/operations/{id}"), |shown| shown["bytes_done"].as_u64() > Some(50_000)).await;
+    throttle(handles, 1_000).await;
     assert!(shown["finished"] == 0 && shown["bytes_done"].as_u64() < shown["bytes"].as_u64(), "{shown}");
 
     for _ in 0..2 {
