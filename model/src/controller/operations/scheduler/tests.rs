@@ -9,7 +9,7 @@ use crate::controller::{
 };
 use crate::ids::{PartitionIndex, StoreId, TopicId};
 use crate::level::Level;
-use crate::limits::{MOVES_AT_ONCE, SMALL_MOVE_BYTES_MAX, SMALL_MOVES_AT_ONCE};
+use crate::limits::SMALL_MOVES_AT_ONCE;
 use crate::machine::{At, Out};
 use crate::named::Named;
 
