@@ -334,10 +334,17 @@ fn start_operation(image: &mut Image, start: Start, started_ms: i64) -> Result<u
 }
 
 /// Limits the history of ended operations, such as finished rebalances, by dropping the oldest. The newest is always
-/// kept, because the next operation's id is derived from it.
+/// kept, because the next operation's id is derived from it. From storage level 8 on, so is the last repair of each
+/// node that has not got its share back, because that repair tells the automation that the node is no new failure.
 fn forget_operations(image: &mut Image) {
-    let ended = image.operations.values().filter(|operation| operation.state.is_end());
-    let ended: Vec<u64> = ended.map(|operation| operation.id).collect();
+    let ended = || image.operations.values().filter(|operation| operation.state.is_end());
+    let last_repair = |node: &NodeId| Some(ended().rfind(|one| one.kind == OperationKind::Repair(*node))?.id);
+    let mut needed: BTreeSet<u64> = BTreeSet::new();
+    if image.settings.has(Level::V8) {
+        needed.extend(image.automation().newcomers.iter().filter_map(last_repair));
+    }
+
+    let ended: Vec<u64> = ended().map(|operation| operation.id).filter(|id| !needed.contains(id)).collect();
     let surplus = ended.len().saturating_sub(limits::OPERATIONS_KEPT);
     for id in ended.into_iter().take(surplus) {
         image.operations.remove(&id);

@@ -9,8 +9,8 @@ fn stranded() -> World {
 }
 
 /// Node 1 of five is lost and repaired, except for partition 1, for which node 4 had no room. Node 5 is not ready.
-fn partly_repaired() -> World {
-    let world = World::new(Level::V7, "-----").topic(&[[1, 2, 3], [1, 2, 3], [2, 3, 5]]).seeing(1, silent(HOUR));
+fn partly_repaired(level: Level) -> World {
+    let world = World::new(level, "-----").topic(&[[1, 2, 3], [1, 2, 3], [2, 3, 5]]).seeing(1, silent(HOUR));
     let decision = world.decide_with(|fleet| {
         let disk = DiskSpace { free_bytes: 300 * MIB, size_bytes: 1_000 * MIB, ..DiskSpace::default() };
         fleet.disks = Disks::new(BTreeMap::from([(NodeId(4), disk)]));
@@ -67,7 +67,7 @@ fn a_stranded_partition_holds_up_no_rebalance() {
 
 #[test]
 fn the_rest_of_a_repair_is_reported_and_follows_when_there_is_room() {
-    let world = partly_repaired().drain(5);
+    let world = partly_repaired(Level::V7).drain(5);
     let example = Stay { topic: "t".to_owned(), index: PartitionIndex(1), why: no_space(200, 150) };
     let blocked = Decision::Wait(Task::Repair(NodeId(1)), Guard::NoPlan { count: 1, example });
     assert_eq!(world.decide_with_free_mib(200), blocked);
@@ -78,7 +78,23 @@ fn the_rest_of_a_repair_is_reported_and_follows_when_there_is_room() {
 
 #[test]
 fn the_rest_of_a_repair_holds_up_no_later_repair() {
-    assert_eq!(started(&partly_repaired().seeing(5, silent(900))), Task::Repair(NodeId(5)));
+    assert_eq!(started(&partly_repaired(Level::V7).seeing(5, silent(900))), Task::Repair(NodeId(5)));
+}
+
+#[test]
+fn the_history_of_operations_keeps_the_repair_of_a_lost_node_from_level_8_on() {
+    for (level, is_kept) in [(Level::V7, false), (Level::V8, true)] {
+        let mut world = partly_repaired(level);
+        for id in (2..).take(crate::limits::OPERATIONS_KEPT + 2) {
+            let moves = vec![copy(2, [2, 3, 5], [2, 3, 4])];
+            world = world.manual(OperationKind::Rebalance, moves).steer(id, OperationState::Cancelled);
+        }
+
+        let image = world.machine.image();
+        assert!(!image.operations.contains_key(&2));
+        assert_eq!(image.operations.contains_key(&1), is_kept);
+        assert_eq!(Situation::new(&image, &world.seen).depends_on(NodeId(1)), !is_kept);
+    }
 }
 
 #[test]
