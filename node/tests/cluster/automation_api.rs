@@ -58,7 +58,10 @@ async fn the_advice_about_a_lost_node_with_single_replicas_is_accepted() {
     nodes.pop().unwrap().kill().await;
 
     let report = v1.until("/v1/automation", |report| report["guard"] == "no_plan").await;
-    assert!(report["advice"].as_str().unwrap().ends_with("run `flotilla cluster recover --lost 3`."), "{report}");
+    let command = "run `flotilla cluster recover --lost 3`.";
+    assert!(report["advice"].as_str().unwrap().ends_with(command), "{report}");
+    let advises = |one: &Value| one["kind"] == "leaderless" && one["advice"].as_str().unwrap().contains(command);
+    v1.until("/v1/health", |health| has_row(&health["findings"], advises)).await;
     v1.expect(200, "POST /v1/cluster/recover", &json!({ "lost": [3], "dry_run": true })).await;
 }
 

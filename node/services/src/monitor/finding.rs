@@ -10,6 +10,7 @@ mod backlog;
 mod description;
 mod kind;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use node_cluster::{Difference, NodeFault};
@@ -36,7 +37,12 @@ pub enum Finding {
     /// A replica has unreadable or inconsistent data. `reason` names the replica and the error.
     ReplicaDamaged { node: u32, reason: String, advice: String },
     /// The responding node cannot reach a controller quorum. `missing` lists the unreachable voters.
-    NoMajority { missing: Vec<u32> },
+    NoMajority {
+        missing: Vec<u32>,
+        /// The nodes that a recovery must name as lost, including those that do not vote.
+        #[serde(skip)]
+        down: BTreeSet<u32>,
+    },
     /// The controller has no leader.
     NoController,
     /// Some partitions have no leader.
@@ -45,6 +51,9 @@ pub enum Finding {
         /// The groups with `flotilla.pins=true` whose coordinator shard has no leader. Retention waits for them.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pinning_groups: Vec<String>,
+        /// The nodes that a recovery must name as lost.
+        #[serde(skip)]
+        down: BTreeSet<u32>,
     },
     /// The disk of a node is nearly full. `advice` names its largest topics, and how to free space.
     DiskLow { node: u32, advice: String },

@@ -3,7 +3,7 @@
 //! A node can send heartbeats and still leave requests unanswered. All requests and waits of one check therefore run
 //! concurrently, so that the check ends within the 5 s that the command line waits for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -208,8 +208,12 @@ impl Monitor {
         findings.extend(
             self.cluster.digests().differences().into_iter().map(|difference| Finding::ReplicasDiffer { difference }),
         );
+        let absent = nodes.iter().filter(|report| self.cluster.health().is_absent(report.id));
+        let mut down: BTreeSet<u32> = absent.map(|report| report.id.0).collect();
         if let Some(missing) = self.cluster.health().missing_majority() {
-            findings.push(Finding::NoMajority { missing: missing.iter().map(|node| node.0).collect() });
+            let missing: Vec<u32> = missing.iter().map(|node| node.0).collect();
+            down.extend(&missing);
+            findings.push(Finding::NoMajority { missing, down: down.clone() });
         }
         if leaderless.contains(&GroupId::CONTROLLER) {
             findings.push(Finding::NoController);
@@ -218,7 +222,7 @@ impl Monitor {
             let image = self.image();
             let is_offline = |group: &&str| self.groups.shard(group).is_some_and(|shard| leaderless.contains(&shard));
             let pinning_groups = image.settings.pinning_groups().filter(is_offline).map(str::to_owned).collect();
-            findings.push(Finding::Leaderless { partitions: count as u64, pinning_groups });
+            findings.push(Finding::Leaderless { partitions: count as u64, pinning_groups, down });
         }
 
         self.judge_nodes(nodes, &mut findings);
@@ -393,7 +397,7 @@ mod tests {
 
     #[test]
     fn each_fault_is_reported_once() {
-        let minority = Finding::NoMajority { missing: vec![2, 3] };
+        let minority = Finding::NoMajority { missing: vec![2, 3], down: [2, 3].into() };
         assert_eq!(kinds(&minority, 1, NodeFault::Isolated), ["no_majority"]);
         assert_eq!(kinds(&minority, 1, NodeFault::DiskHung), ["no_majority", "node_failed"]);
 

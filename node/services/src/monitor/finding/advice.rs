@@ -1,5 +1,7 @@
 //! What an operator should do about each finding.
 
+use std::collections::BTreeSet;
+
 use model::controller::internal::STRINGS_TOPIC;
 use node_cluster::{NodeFault, RAISE_REPLICAS};
 
@@ -20,9 +22,9 @@ impl Finding {
             Self::Fork { .. } | Self::ReplicasDiffer { .. } | Self::NodeUnready { .. } | Self::ArchiveAtRisk { .. } => {
                 ""
             }
-            Self::NoMajority { .. } => NO_MAJORITY_ADVICE,
+            Self::NoMajority { down, .. } => return with_recovery(NO_MAJORITY_ADVICE, down),
             Self::NoController => "Nothing can be created or deleted until a majority of the nodes elects a leader.",
-            Self::Leaderless { pinning_groups, .. } => return leaderless_advice(pinning_groups),
+            Self::Leaderless { pinning_groups, down, .. } => return leaderless_advice(pinning_groups, down),
             Self::DiskLow { advice, .. } | Self::ArchiveStale { advice, .. } | Self::ReplicaDamaged { advice, .. } => {
                 advice
             }
@@ -75,8 +77,7 @@ impl Finding {
     }
 }
 
-const NO_MAJORITY_ADVICE: &str = "Start the unreachable nodes, or fix the network. Until then, most writes fail. If \
-                                  the nodes are lost for good, run `flotilla cluster recover --lost IDS`.";
+const NO_MAJORITY_ADVICE: &str = "Start the unreachable nodes, or fix the network. Until then, most writes fail.";
 
 const CERTIFICATE_ADVICE: &str = "Renew the files in `tls.certificate` and `tls.key`. To replace the cluster's \
                                   built-in CA, run `flotilla tls rotate`.";
@@ -95,13 +96,24 @@ const ONE_REPLICA_ADVICE: &str = "A topic with one replica is unavailable while 
                                   that node's disk. While that node and at least two others are running, run \
                                   `flotilla topic raise-replicas` to give every topic three replicas.";
 
-fn leaderless_advice(pinning_groups: &[String]) -> String {
-    let advice = "These partitions are unavailable, and their consumer lag and queue length are unknown. Start the \
-                  nodes that `flotilla topic describe` lists as their replicas. If those nodes are lost for good, \
-                  run `flotilla cluster recover --lost IDS`. If their replicas are quarantined, run that command \
-                  without `--lost`.";
+/// Adds to `advice` the command that gives up the nodes that are `down`, if there are any.
+fn with_recovery(advice: &str, down: &BTreeSet<u32>) -> String {
+    if down.is_empty() {
+        return advice.to_owned();
+    }
+    let ids = Vec::from_iter(down.iter().map(u32::to_string)).join(",");
+    format!("{advice} If the nodes are lost for good, run `flotilla cluster recover --lost {ids}`.")
+}
+
+fn leaderless_advice(pinning_groups: &[String], down: &BTreeSet<u32>) -> String {
+    let first = "These partitions are unavailable, and their consumer lag and queue length are unknown. Start the \
+                 nodes that `flotilla topic describe` lists as their replicas.";
+    let advice = format!(
+        "{} If all nodes are running but the replicas are quarantined, run `flotilla cluster recover`.",
+        with_recovery(first, down)
+    );
     let groups = match pinning_groups {
-        [] => return advice.to_owned(),
+        [] => return advice,
         [group] => format!("share group {group} has"),
         [group, others @ ..] => format!("share group {group} and {} more have", others.len()),
     };

@@ -15,7 +15,7 @@ impl Finding {
             Self::Fork { reason } | Self::IssuersDiffer { reason } | Self::CopyWaiting { reason, .. } => reason.clone(),
             Self::ReplicasDiffer { difference } => difference.to_string(),
             Self::ReplicaDamaged { node, reason, .. } => format!("node {node} has a damaged replica of {reason}"),
-            Self::NoMajority { missing } => quorum_lost(missing),
+            Self::NoMajority { missing, .. } => quorum_lost(missing),
             Self::NoController => "the controller has no leader".to_owned(),
             Self::Leaderless { partitions, .. } => partitions_have(*partitions, "no leader"),
             Self::DiskLow { node, .. } => format!("the disk of node {node} is nearly full"),
