@@ -13,12 +13,25 @@ use crate::planted::{self, Bug};
 impl Situation<'_> {
     pub(super) fn decide_rebalance(&self, fleet: Option<&Fleet>) -> Decision {
         let newcomers = self.healthy_newcomers();
-        let Some(youngest) = newcomers.values().copied().min() else { return self.decide_spread(fleet) };
-        let nodes: BTreeSet<NodeId> = newcomers.into_keys().collect();
+        if newcomers.is_empty() {
+            return self.decide_spread(fleet);
+        }
+        self.decide_rebalance_for(newcomers, balance::plan_automatic, fleet)
+    }
+
+    /// Decides on a rebalance for `receivers`, which has the time for which each of them has been healthy.
+    pub(super) fn decide_rebalance_for(
+        &self,
+        receivers: BTreeMap<NodeId, Duration>,
+        planner: fn(&Fleet) -> Plan,
+        fleet: Option<&Fleet>,
+    ) -> Decision {
+        let Some(youngest) = receivers.values().copied().min() else { return Decision::Idle };
+        let nodes: BTreeSet<NodeId> = receivers.into_keys().collect();
 
         let planned = match (self.check_rebalance_start(youngest), fleet) {
             (Ok(()), None) => return Decision::NeedsFleet(Task::Rebalance(nodes)),
-            (Ok(()), Some(fleet)) => self.plan_rebalance(fleet, &nodes, balance::plan_automatic),
+            (Ok(()), Some(fleet)) => self.plan_rebalance(fleet, &nodes, planner),
             (Err(guard), _) => Err(guard),
         };
         match planned {
@@ -63,7 +76,7 @@ impl Situation<'_> {
     }
 
     /// Nodes that join together share one plan, so the delay counts from the `youngest` of them.
-    pub(super) fn check_rebalance_start(&self, youngest: Duration) -> Result<(), Guard> {
+    fn check_rebalance_start(&self, youngest: Duration) -> Result<(), Guard> {
         self.check_enabled()?;
         self.check_hold(self.image.automation().rebalance_cancelled_ms)?;
         if youngest < self.policy.rebalance_after && !planted::is(Bug::RebalanceWithoutDelay) {
@@ -93,7 +106,7 @@ impl Situation<'_> {
         matches!(self.seen.nodes.get(&node), Some(Presence::Heard { healthy_for: Some(_), .. }))
     }
 
-    pub(super) fn plan_rebalance(
+    fn plan_rebalance(
         &self,
         fleet: &Fleet,
         newcomers: &BTreeSet<NodeId>,

@@ -6,25 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{Decision, Presence, Situation, Task};
+use super::{Decision, Presence, Situation};
 use crate::balance::{self, Fleet, RackLayout};
 use crate::ids::NodeId;
 
 impl Situation<'_> {
     pub(super) fn decide_spread(&self, fleet: Option<&Fleet>) -> Decision {
-        let targets = self.spreading_targets();
-        let Some(youngest) = targets.values().copied().min() else { return Decision::Idle };
-        let nodes: BTreeSet<NodeId> = targets.into_keys().collect();
-
-        let planned = match (self.check_rebalance_start(youngest), fleet) {
-            (Ok(()), None) => return Decision::NeedsFleet(Task::Rebalance(nodes)),
-            (Ok(()), Some(fleet)) => self.plan_rebalance(fleet, &nodes, balance::plan_spread),
-            (Err(guard), _) => Err(guard),
-        };
-        match planned {
-            Ok(moves) if moves.is_empty() => Decision::Idle,
-            Ok(moves) => Decision::Start(Task::Rebalance(nodes), moves),
-            Err(guard) => Decision::Wait(Task::Rebalance(nodes), guard),
+        match self.decide_rebalance_for(self.spreading_targets(), balance::plan_spread, fleet) {
+            Decision::Start(_, moves) if moves.is_empty() => Decision::Idle,
+            decision => decision,
         }
     }
 

@@ -134,7 +134,7 @@ fn advice_for_stays(stays: &[Stay]) -> String {
         Why::Changing => "Wait for the moves that `flotilla operation ls` shows, or cancel them.",
         Why::NoSpace(_) => FREE_SPACE,
         Why::NoMajority | Why::Down(_) => {
-            "Start the missing nodes. If they are lost, run `flotilla cluster recover --lost IDS`."
+            "Start the missing nodes. If they are lost, run the recovery that `flotilla cluster health` advises."
         }
     };
     Vec::from_iter(stays.iter().map(way).collect::<BTreeSet<_>>()).join(" ")
@@ -334,7 +334,7 @@ impl Operations {
                 let advanced = match operation.kind {
                     _ if operation.state != OperationState::Running => self.drop_deleted(&image, operation).await,
                     OperationKind::Drain(node) => self.advance_drain(operation, node).await,
-                    kind if kind.is_automatic() => self.advance_within_disk_limit(&image, operation, &disks).await,
+                    kind if kind.is_automatic() => self.advance_automatic(&image, operation, &scheduler, &disks).await,
                     _ => self.advance(&image, operation, &mut scheduler).await,
                 };
                 // An error is expected, and not logged, if the rebalance, move, drain or decommission has ended

@@ -70,8 +70,9 @@ async fn a_repair_stops_when_its_target_fills_up_and_follows_when_there_is_room(
     let brokers: Vec<&NodeHandles> = nodes.iter().map(Node::handles).collect();
     let partition = assigned_topic(&brokers, "t", 1).await[0];
     // A new replica gets its first MiB at once, and may lack another MiB.
+    let value = Alphanumeric.sample_string(&mut SmallRng::seed_from_u64(1), 900_000);
     for _ in 0..8 {
-        append(&brokers, partition, &Alphanumeric.sample_string(&mut SmallRng::seed_from_u64(1), 900_000)).await;
+        append(&brokers, partition, &value).await;
     }
     let _fourth = join_fourth(&world, &nodes).await;
     let third = nodes.pop().unwrap();

@@ -105,6 +105,7 @@ pub struct Round {
 
 /// Decides which partition moves of the running rebalances and other operations start next. One limit on concurrent
 /// moves applies to all manual operations together.
+#[derive(Clone)]
 pub struct Scheduler<'a> {
     image: &'a Image,
     targets: BTreeMap<NodeId, TargetState>,
@@ -138,6 +139,17 @@ impl<'a> Scheduler<'a> {
             directive: Directive::Proceed,
             full_disks: BTreeSet::new(),
         }
+    }
+
+    /// A copy of this scheduler, for which `nodes` have no disk space.
+    pub fn with_full_targets(&self, nodes: &BTreeSet<NodeId>) -> Self {
+        let mut scheduler = self.clone();
+        for (node, state) in &mut scheduler.targets {
+            if nodes.contains(node) {
+                *state = TargetState::Full.max(*state);
+            }
+        }
+        scheduler
     }
 
     /// Whether `operation` must choose new destinations for partition moves whose target node is long dead or

@@ -78,7 +78,7 @@ impl Observer {
         for node in image.nodes.values() {
             let mut attendance = earlier.remove(&node.store).unwrap_or_else(|| Attendance::new(now));
             let unbroken = self.presence(node.id, history.nodes.entry(node.id).or_default());
-            attendance.record(self.sample(node.id, unbroken, now), policy);
+            attendance.record(self.sample(image, node.id, unbroken, now), policy);
 
             let down_for = attendance.down_for(now, policy);
             if down_for.is_none() && attendance.is_absent() {
@@ -117,11 +117,12 @@ impl Observer {
         image.nodes.values().any(|node| is_different(node) && matters(node.id))
     }
 
-    fn sample(&self, node: NodeId, unbroken: Presence, at: Instant) -> Sample {
+    fn sample(&self, image: &Image, node: NodeId, unbroken: Presence, at: Instant) -> Sample {
         Sample {
             at,
             boot: self.base.router.heard_last(node),
             silence: if let Presence::Silent(silence) = unbroken { Some(silence) } else { None },
+            is_in_service: image.duty(node).is_none(),
             is_being_replaced: self.replacement_asked_ago(node).is_some_and(|ago| ago < JOIN_REQUEST_TIME),
             // First the witnesses must miss the node, and then this node must miss their reports of it.
             detection_time: 2 * self.base.config.raft.node_dead_after,

@@ -19,6 +19,8 @@ pub(super) struct Sample {
     /// The random id of the last process that was heard.
     pub boot: Option<u64>,
     pub silence: Option<Duration>,
+    /// False for a drained node, which an operator may restart any number of times.
+    pub is_in_service: bool,
     /// Whether a process with an empty data directory asks to take the node's place.
     pub is_being_replaced: bool,
     /// How long a process can still count as heard after its end.
@@ -50,7 +52,7 @@ impl Attendance {
 
     pub(super) fn record(&mut self, sample: Sample, policy: Policy) {
         let now = sample.at;
-        let has_started = self.boot.is_some() && self.boot != sample.boot;
+        let has_started = sample.is_in_service && self.boot.is_some() && self.boot != sample.boot;
         self.boot = sample.boot;
         if sample.is_being_replaced || (sample.silence.is_none() && planted::is(Bug::EveryStartResetsDelay)) {
             self.absence = None;
@@ -111,9 +113,9 @@ mod tests {
     const POLICY: Policy =
         Policy { is_enabled: true, repair_after: Duration::from_secs(10), rebalance_after: Duration::from_secs(10) };
 
-    /// Takes one sample per second: `+` is a heartbeat, `S` the first one of a new process, `.` silence, and `R` the
-    /// request of a replacement. The router has not heard the node for an hour. Returns the seconds for which the node
-    /// is down in the end, and whether it is absent.
+    /// Takes one sample per second: `+` is a heartbeat, `S` the first one of a new process, `D` the same for a drained
+    /// node, `.` silence, and `R` the request of a replacement. The router has not heard the node for an hour. Returns
+    /// the seconds for which the node is down in the end, and whether it is absent.
     fn after(samples: &str) -> (Option<u64>, bool) {
         let mut at = Instant::now();
         let mut attendance = Attendance::new(at);
@@ -121,12 +123,14 @@ mod tests {
         let mut silence = 3_600 * SECOND;
         for sample in samples.chars() {
             at += SECOND;
-            boot += u64::from(sample == 'S');
+            boot += u64::from(matches!(sample, 'S' | 'D'));
             silence = if sample == '.' { silence + SECOND } else { Duration::ZERO };
             let silence = (sample == '.').then_some(silence);
             let is_being_replaced = sample == 'R';
-            attendance
-                .record(Sample { at, boot: Some(boot), silence, is_being_replaced, detection_time: SECOND }, POLICY);
+            let is_in_service = sample != 'D';
+            let sample =
+                Sample { at, boot: Some(boot), silence, is_in_service, is_being_replaced, detection_time: SECOND };
+            attendance.record(sample, POLICY);
         }
         (attendance.down_for(at, POLICY).map(|time| time.as_secs()), attendance.is_absent())
     }
@@ -148,6 +152,7 @@ mod tests {
     fn a_running_node_is_down_only_if_its_crash_loop_has_outlasted_the_delay() {
         assert_eq!(after("+...S...S...S"), (Some(12), true));
         assert_eq!(after("+S++++S++++S+"), (Some(11), true), "it is never silent");
+        assert_eq!(after("+...D...D...D+"), (None, true), "the node was drained");
         assert_eq!(after("+S+S+S+S+++"), (None, true));
         assert_eq!(after("+............S.S"), (None, true), "two starts are no loop");
         assert_eq!(after("+...S...S...S++++++"), (None, false));
