@@ -203,10 +203,11 @@ fn difficult_repair_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
             generator.then(AT_ONCE, Action::Move { partition: 1, to: vec![5] });
             generator.then(5_000..5_500, Action::Lose { node: 5 });
             generator.then(20_000..21_000, Action::Lose { node: 4 });
-            generator.then_for(AT_ONCE, 29_000..30_000, Action::Wait);
+            generator.then_for(AT_ONCE, 33_000..34_000, Action::Wait);
         }
         Bug::EveryStartResetsDelay => {
-            generator.then_for(AT_ONCE, 42_000..43_000, Action::CrashLoop { node: 4, restart_ms: 2_500 });
+            // Each new topic with a replica on node 4 restarts the time for which the checker waits.
+            generator.then_for(AT_ONCE, 56_000..57_000, Action::CrashLoop { node: 4, restart_ms: 2_500 });
         }
         _ => return None,
     }

@@ -30,7 +30,7 @@ pub async fn crowd_disks(world: &SharedWorld, room_bytes: u64, length: Duration)
     !disks.is_empty()
 }
 
-/// Kills each process of the host as soon as another node has heard it. The last process stays up.
+/// Kills each process of the host as soon as all other nodes have heard it. The last process stays up.
 pub async fn crash_loop(world: &SharedWorld, host: u32, restart_delay: Duration, length: Duration) -> bool {
     let Some(node) = world.with(|world| world.directory(host).map(|directory| NodeId(directory.node))) else {
         return false;
@@ -41,16 +41,19 @@ pub async fn crash_loop(world: &SharedWorld, host: u32, restart_delay: Duration,
         world.with(|world| world.kill(host));
         world.sleep(restart_delay).await;
 
-        let earlier = world.with(|world| heard_processes(world, node));
+        let earlier = world.with(|world| heard_processes(world, node, host));
         world.with(|world| world.start(host, StartOptions::default()));
-        let is_heard = |world: &World| heard_processes(world, node).iter().any(|boot| !earlier.contains(boot));
+        let is_heard = |world: &World| {
+            heard_processes(world, node, host).iter().all(|boot| boot.is_some() && !earlier.contains(boot))
+        };
         world.wait_until(OBSERVATION_TIME, is_heard).await;
     }
     world.with(|world| world.host_mut(host).is_in_crash_loop = false);
     true
 }
 
-/// The boot ids that the other nodes have last heard from `node`.
-fn heard_processes(world: &World, node: NodeId) -> Vec<u64> {
-    world.gateways().into_iter().filter_map(|host| world.handles(host)?.router.heard_last(node)).collect()
+/// The boot id that each other gateway has last heard from `node`, which runs on `host`.
+fn heard_processes(world: &World, node: NodeId, host: u32) -> Vec<Option<u64>> {
+    let others = world.gateways().into_iter().filter(|other| *other != host);
+    others.map(|other| world.handles(other)?.router.heard_last(node)).collect()
 }

@@ -229,6 +229,8 @@ fn spreads(world: &World, one: &Move) -> bool {
 fn has_repair_ended(world: &World, node: NodeId) -> bool {
     let mut ended = world.image.operations.values().rev().filter(|operation| operation.state.is_end());
     let last = ended.find(|operation| operation.kind == OperationKind::Repair(node));
+    // A repair from before the node got its share back belongs to another outage.
+    let last = last.filter(|_| world.image.automation().newcomers.contains(&node));
     last.is_some_and(|repair| matches!(repair.state, OperationState::Finished | OperationState::Failed))
         || has_only_stranded_replicas(world, node)
 }

@@ -26,6 +26,8 @@ struct Backlog {
     is_in_crash_loop: bool,
     /// A repair fails when its target fills up, and its delay then begins again.
     crowded_disks: usize,
+    /// Any further loss holds up the repair for `repair.after.ms`.
+    lost_nodes: usize,
 }
 
 #[derive(Default)]
@@ -64,6 +66,8 @@ fn backlog(world: &World) -> Option<Backlog> {
     if lost.iter().any(|node| world.host_of(*node).is_some()) {
         return None;
     }
+    let lost_nodes = lost.len();
+
     // A repair waits for five minutes before it gives up a lost target.
     let moves = world.image.automatic_operation().into_iter().flat_map(|operation| operation.left());
     let targets: BTreeSet<NodeId> = moves.flat_map(|(_, one)| one.targets()).collect();
@@ -78,8 +82,15 @@ fn backlog(world: &World) -> Option<Backlog> {
 
     let partitions = world.image.groups_of_node(node);
     let replicas = partitions.filter(|(_, _, partition)| can_be_rebuilt(world, partition, node)).count();
-    let crowded_disks = world.members().filter(|(_, other)| is_crowded(world, NodeId(other.node))).count();
-    (replicas > 0).then_some(Backlog { node, replicas, is_in_crash_loop: !looping.is_empty(), crowded_disks })
+    let others = world.members().map(|(_, directory)| NodeId(directory.node)).filter(|other| *other != node);
+    let crowded_disks = others.filter(|other| is_crowded(world, *other)).count();
+    (replicas > 0).then_some(Backlog {
+        node,
+        replicas,
+        is_in_crash_loop: !looping.is_empty(),
+        crowded_disks,
+        lost_nodes,
+    })
 }
 
 /// Whether none of the node's partitions has a majority without it.
