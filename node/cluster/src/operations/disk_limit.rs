@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::NodeId;
 use model::balance::DiskSpace;
 use model::controller::operations::{MoveState, Scheduler};
-use model::controller::{Image, Operation, Wanted};
+use model::controller::{Image, Operation};
 use model::limits::REPAIR_DISK_PERCENT_MAX;
 
-use super::{OperationError, Operations, change};
+use super::{OperationError, Operations};
 
 impl Operations {
     /// Performs one step of an automatic operation, and reverts its running copies to full disks. The receiving node
@@ -28,12 +28,12 @@ impl Operations {
         self.advance(image, operation, &mut scheduler.with_full_targets(&full)).await?;
 
         let image = self.base.image();
-        let mut reverts = Vec::new();
+        let mut copying = Vec::new();
         for (_, one) in image.automatic_operation().into_iter().flat_map(|operation| operation.left()) {
             if one.targets().any(|node| full.contains(&node)) && image.move_state(one) == MoveState::Copying {
-                reverts.push(change(&image, one, Wanted::Before));
+                copying.push(one);
             }
         }
-        self.alter(reverts).await.map(drop)
+        self.revert(&image, &copying).await
     }
 }
