@@ -179,6 +179,8 @@ bugs! {
     ReadErrorIgnored = "a repeated EIO does not count as damage (consumers stall at a bad sector although other replicas are intact)",
     RecoveryPicksShortestLog = "a recovery continues a partition from its shortest surviving log (writes that a surviving disk held are lost)",
     RecoveryHidesLoss = "a recovery does not name the partitions that may have lost writes",
+    RecoveryReusesOffsets = "a recovered log assigns its lost offsets again (a late acknowledgement settles a new message, and a reader misses one)",
+    RecoveryTrustsCopy = "a recovery takes a half-made copy for a replica that lacks only the last writes",
     HealthOmitsLeaderless = "health does not report the partitions that have no leader",
     RepairWithoutDelay = "a repair starts as soon as a node is down (every restart copies the node's data)",
     RepairIgnoresWitnesses = "a repair starts for a node that only the controller's leader cannot hear",

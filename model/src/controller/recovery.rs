@@ -27,7 +27,7 @@ use crate::check;
 use crate::controller::{desired, operations, retired, topology};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 
-pub use survey::{LogPosition, NodeSurvey, RecoveryRecord, StoredReplica, Survey};
+pub use survey::{LogPosition, NodeSurvey, RecordsEnd, RecoveryRecord, StoredReplica, Survey};
 
 // The lost nodes may have kept running as a majority of their own, and used ids and Raft terms that the survivors
 // never saw. A recovery therefore advances each counter below by more than those nodes can have used.
@@ -82,6 +82,8 @@ pub struct LogPlan {
     pub outcome: LogOutcome,
     /// The replica whose log the partition keeps after the recovery. `None` if the recovery deletes the partition.
     pub source: Option<ReplicaId>,
+    /// Whether `source` is a copy that had not become a voter, so that any part of the log may be missing.
+    pub is_source_incomplete: bool,
     /// The nodes that hold the partition's replicas after its lost replicas have been replaced.
     pub nodes: Vec<NodeId>,
     /// The nodes whose damaged replica of this partition the recovery deletes, although that replica may hold log
@@ -190,6 +192,11 @@ impl Plan {
     }
 }
 
+/// How many times a recovery has installed the metadata. An interrupted run counts too.
+pub fn installations(image: &Image) -> u64 {
+    image.version / VERSIONS_SKIPPED
+}
+
 fn check_nodes(
     image: &Image,
     named: &BTreeSet<NodeId>,
@@ -242,8 +249,14 @@ fn release_nodes(image: &mut Image, terms: &Terms) {
 
 fn deleted_logs(before: &Image, after: &Image) -> Vec<LogPlan> {
     let deleted = before.topics.values().filter(|topic| after.topic_by_id(topic.id).is_none());
-    let plan =
-        |group| LogPlan { group, outcome: LogOutcome::Deleted, source: None, nodes: Vec::new(), discarded: Vec::new() };
+    let plan = |group| LogPlan {
+        group,
+        outcome: LogOutcome::Deleted,
+        source: None,
+        is_source_incomplete: false,
+        nodes: Vec::new(),
+        discarded: Vec::new(),
+    };
     deleted.flat_map(|topic| &topic.partitions).map(|partition| plan(partition.group)).collect()
 }
 

@@ -6,6 +6,7 @@
 //! and the step of a transaction may come last (see `write_step`).
 //! In version 5, a placement (epoch u64, from i64) precedes the items.
 //! In version 6, each item ends with what concerns its whole batch (see `write_whole_batch`).
+//! Version 7 is an offset gap, which has no metadata.
 //! Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -31,6 +32,8 @@ const WITH_RESEND_KEYS: u16 = 4;
 const PLACED: u16 = 5;
 /// The version whose metadata may concern every record of a batch.
 const WITH_WHOLE_BATCHES: u16 = 6;
+/// The version of an offset gap, whose control batches span more offsets than they have records.
+const GAP: u16 = 7;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
 const EXPIRES_AT: u8 = 4;
@@ -107,6 +110,7 @@ pub(crate) struct Appended<'a> {
     pub(crate) batches: &'a [Bytes],
     pub(crate) metas: Vec<MessageMeta>,
     pub(crate) placement: Option<Placement>,
+    pub(crate) is_gap: bool,
 }
 
 impl MessageMeta {
@@ -344,15 +348,26 @@ impl Payload {
         Self::encode_version(Tag::Append, PLACED, Flags::default(), leader_ts, batches)
     }
 
+    /// An entry that skips the offsets that the control batches in `markers` span. It has no time, so that all
+    /// machines of a restore write the same entry. Needs level 8.
+    pub fn offset_gap(markers: Vec<Bytes>) -> Self {
+        Self::encode_version(Tag::Append, GAP, Flags::default(), 0, markers)
+    }
+
     /// Decodes an append entry, given its own header; `None` if the entry is malformed or of another tag or version.
     pub(crate) fn appended(&self, header: &Header) -> Option<Appended<'_>> {
         match (header.tag, header.version) {
-            (Tag::Append, 0) => Some(Appended { batches: &self.body, metas: Vec::new(), placement: None }),
+            (Tag::Append, 0 | GAP) => Some(Appended {
+                batches: &self.body,
+                metas: Vec::new(),
+                placement: None,
+                is_gap: header.version == GAP,
+            }),
             (Tag::Append, WITH_META..=WITH_RESEND_KEYS | WITH_WHOLE_BATCHES) => {
                 let (metas, batches) = self.body.split_last()?;
                 let metas = read_all(metas, header.version, batches.len());
                 let metas = metas.filter(|metas| version_of(metas) <= header.version)?;
-                Some(Appended { batches, metas, placement: None })
+                Some(Appended { batches, metas, placement: None, is_gap: false })
             }
             (Tag::Append, PLACED) => {
                 let (last, batches) = self.body.split_last()?;
@@ -360,7 +375,7 @@ impl Payload {
                 let epoch = u64::from_le_bytes(take(&mut rest)?);
                 let from = i64::from_le_bytes(take(&mut rest)?);
                 let metas = read_all(rest, PLACED, batches.len())?;
-                Some(Appended { batches, metas, placement: Some(Placement { epoch, from }) })
+                Some(Appended { batches, metas, placement: Some(Placement { epoch, from }), is_gap: false })
             }
             _ => None,
         }

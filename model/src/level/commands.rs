@@ -18,7 +18,7 @@ impl Tag {
     /// The level of each version of the tag's body, from version 0 on. A command in the body may need a higher level.
     pub const fn levels(self) -> &'static [Option<Level>] {
         match self {
-            Self::Append => &[None, None, None, None, None, None, Some(Level::V8)],
+            Self::Append => &[None, None, None, None, None, None, Some(Level::V8), Some(Level::V8)],
             Self::Blank
             | Self::Membership
             | Self::LogStart

@@ -1,6 +1,7 @@
 //! Applies an append entry. Each batch is judged new, duplicate or rejected; only a new batch gets offsets.
 //! Invariant: every other batch is recorded as dead, so that readers skip it.
 
+mod gap;
 mod placed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,6 +59,9 @@ impl PartitionMachine {
         let Some(appended) = payload.appended(&header) else { return Reply::Dead(DeadReason::Body) };
         if let Some(placement) = appended.placement {
             return placed::append(self, at, payload, &appended, placement, out);
+        }
+        if appended.is_gap {
+            return gap::skip(self, at, payload, out);
         }
         let is_read_only = mirror::is_read_only(&self.stream) && !planted::is(Bug::MirrorTakesWrites);
         let mut entry = self.begin_append(at, header.flags, payload, out);

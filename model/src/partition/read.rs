@@ -209,8 +209,9 @@ impl PartitionMachine {
         let header = payload.header().ok().filter(|_| readable);
         let appended = header.and_then(|header| payload.appended(&header));
         let is_placed = appended.as_ref().is_some_and(|appended| appended.placement.is_some());
+        let is_gap = appended.as_ref().is_some_and(|appended| appended.is_gap);
         let batches = appended.map_or(&[][..], |appended| appended.batches);
-        Walk { machine: self, index, term, next_offset: base_offset, ordinal: 0, batches, is_placed }
+        Walk { machine: self, index, term, next_offset: base_offset, ordinal: 0, batches, is_placed, is_gap }
     }
 }
 
@@ -237,6 +238,7 @@ pub struct Walk<'a> {
     batches: &'a [Bytes],
     /// Whether the batches have their base offsets in their headers.
     is_placed: bool,
+    is_gap: bool,
 }
 
 impl Walk<'_> {
@@ -256,7 +258,8 @@ impl Iterator for Walk<'_> {
             if self.machine.entries.is_dead(self.index, ordinal) {
                 continue;
             }
-            let facts = if self.is_placed { BatchFacts::read_thinned(batch) } else { BatchFacts::read(batch) };
+            let may_have_holes = self.is_placed || self.is_gap;
+            let facts = if may_have_holes { BatchFacts::read_thinned(batch) } else { BatchFacts::read(batch) };
             let Ok(facts) = facts else { continue };
             let placed_at =
                 record::base_offset(batch).filter(|_| self.is_placed && !planted::is(Bug::MirrorClosesGaps));

@@ -1,9 +1,10 @@
 //! What a migration changes in a stream (ADR 057). The state of the migration is part of the row [`super::Upgraded`].
+//! The offset gap of a recovery is stored like a gap between copied records.
 //! Invariant: a read-only stream loses a record only to the migration, or to a later record that replaces it.
 
 use super::ledger::{self, Cause};
 pub use super::upgrade::{is_read_only, mirror_state as state};
-use super::{Change, Command, DeadlineCommand, Extent, LedgerCommand, RetentionPolicy, StreamState};
+use super::{Change, Command, DeadlineCommand, Extent, Head, LedgerCommand, RetentionPolicy, StreamState};
 use crate::limits;
 use crate::mirror::Mirror;
 
@@ -72,6 +73,13 @@ pub(crate) fn has_room(stream: &StreamState, offsets: u64) -> bool {
 pub(crate) fn note_gap(stream: &mut StreamState, from: i64, to: i64) {
     ledger::count_deletion(stream, from, to, Cause::Intended);
     stream.gone.insert(from, to);
+}
+
+/// Keeps `count` skipped offsets out of the number of records that were ever added to the stream.
+pub(crate) fn exclude_from_added(stream: &mut StreamState, count: i64) {
+    if let Some(head) = stream.ids.head() {
+        stream.ids.set_head(Head { added_before: head.added_before.saturating_sub(count), ..head });
+    }
 }
 
 /// Removes the records of `from..to` that lie in the log.

@@ -4,6 +4,7 @@
 mod accounting;
 mod deadlines;
 mod deletion;
+mod gaps;
 mod leases;
 mod load;
 mod markers;

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
 use indicatif::ProgressBar;
+use model::level::Level;
 use model::{GroupId, NodeId, limits};
 use node_archive::backup::{BackupDirectory, Manifest, NewCluster, RestoreOptions};
 use node_base::config::Storage;
@@ -60,9 +61,8 @@ pub struct Options {
     cluster_id: Option<String>,
     #[command(flatten)]
     expired: Expired,
-    /// Do not require TLS, authentication or authorization in the new cluster, so that `flotilla dev` can run it
-    #[arg(long)]
-    open: bool,
+    #[command(flatten)]
+    changes: ClusterChanges,
     /// Verify the backup and report what retention would delete, without restoring anything
     #[arg(long)]
     dry_run: bool,
@@ -86,6 +86,18 @@ struct Expired {
     /// Restore although retention or a TTL deletes some of the data immediately or within an hour
     #[arg(long = "drop-expired", conflicts_with = "keep")]
     drop: bool,
+}
+
+/// How the new cluster differs from the cluster in the backup.
+#[derive(Debug, Args)]
+struct ClusterChanges {
+    /// Do not require TLS, authentication or authorization in the new cluster, so that `flotilla dev` can run it
+    #[arg(long)]
+    open: bool,
+    /// Continue each log after a gap in its offsets, so that no new message gets an offset or a sequence number that a
+    /// client holds from after the backup
+    #[arg(long, conflicts_with = "topic")]
+    skip_offsets: bool,
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
@@ -203,9 +215,15 @@ fn plan(options: &Options) -> anyhow::Result<NewCluster> {
         "{cluster_id} is the id of the cluster in the backup: choose a new --cluster-id"
     );
     verify(&directory, &manifest, |_| true)?;
-    let shape =
-        RestoreOptions { cluster_id, nodes: options.nodes, keeps_expired: options.expired.keep, is_open: options.open };
-    Ok(NewCluster::plan(directory, manifest, shape)?)
+    let ClusterChanges { open: is_open, skip_offsets: skips_offsets } = options.changes;
+    let keeps_expired = options.expired.keep;
+    let shape = RestoreOptions { cluster_id, nodes: options.nodes, keeps_expired, is_open, skips_offsets };
+    let cluster = NewCluster::plan(directory, manifest, shape)?;
+    ensure!(
+        !skips_offsets || cluster.image.settings.has(Level::V8),
+        "--skip-offsets needs a backup of storage.version 8: restore without it, and restart the clients"
+    );
+    Ok(cluster)
 }
 
 /// Checks the files of the groups that are `wanted`.

@@ -36,6 +36,7 @@ pub mod entries;
 mod gaps;
 pub mod linger;
 mod locate;
+pub mod offset_gap;
 mod offsets;
 mod produce;
 pub mod quiesce;

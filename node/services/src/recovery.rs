@@ -7,8 +7,8 @@
 //!    run ends here.
 //! 2. Every survivor *freezes* its replica of the controller. The survey and the plan are then made again.
 //! 3. Every survivor *installs* the recovered metadata, which lacks the lost nodes, as a Raft snapshot.
-//! 4. In each partition without a majority, the most up-to-date replica is *forced* to be the only voter. Its leader
-//!    then adds the other replicas, as in any reassignment.
+//! 4. In each partition without a majority, the most up-to-date replica is *forced* to be the only voter, and skips
+//!    the offsets that may be lost. Its leader then adds the other replicas, as in any reassignment.
 //! 5. Committed offsets, transactions, deliveries and dead letters are adjusted to the shortened logs (`reconcile`).
 //!
 //! A run that fails is not rolled back. Each survivor stores what a later run needs to finish the work.
@@ -88,6 +88,11 @@ pub enum UnconfirmedLoss {
         "no surviving node has a replica of {0}: add --allow-empty to continue without that data, or restore a backup"
     )]
     NoSurvivor(String),
+    #[error(
+        "only a half-made copy survives of {0}, so most records may be missing: check where the plan says that the \
+         copy ends, and add --allow-incomplete to continue from there, or restore a backup"
+    )]
+    IncompleteCopy(String),
     #[error(
         "the recovery would delete a damaged replica that may hold the last copy of some records of {0}: copy the data \
          directory of each node that the plan names, and then add --discard-damaged"

@@ -180,7 +180,9 @@ async fn two_of_five_are_lost_and_the_controller_keeps_its_majority() {
     assert_eq!(plan["metadata"]["may_have_lost_writes"], false);
     assert_eq!(column(&plan["logs"], "/topic"), json!(["forced", "intact"]));
     assert_eq!(column(&plan["logs"], "/may_have_lost_writes"), json!([true, false]));
-    assert_eq!(plan["logs"][0]["source"], 3);
+    let log = &plan["logs"][0];
+    assert_eq!((&log["source"], &log["source_incomplete"]), (&json!(3), &json!(false)));
+    assert!(log["end_offset"].as_i64() >= Some(1) && log["last_record_ms"].is_i64(), "{log}");
     assert!(scene.all(|handles| handles.image().nodes.len() == 5
         && handles.cluster.replicas().raft_groups()[0].id() == GroupId::CONTROLLER));
 
@@ -237,6 +239,7 @@ async fn the_last_of_three_recovers_at_the_previous_storage_level_and_rejects_a_
     let report = scene.recover(1, json!({ "lost": [2, 3] })).await;
     assert_eq!(report["logs"][0]["replicas"], json!([1]));
     assert!(report["warnings"].to_string().contains("flotilla topic alter NAME --replication N"), "{report}");
+    assert!(report["warnings"].to_string().contains("sequence numbers of lost ones"), "{report}");
     scene.continues(partition).await;
     assert_eq!(scene.nodes[&1].handles().image().feature(STORAGE_VERSION), 7);
 
@@ -483,10 +486,36 @@ async fn an_offset_beyond_the_end_is_moved_back_and_a_forgotten_transaction_is_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recovered_log_never_assigns_a_lost_offset_again() {
+    let mut scene = Scene::new(3).await;
+    let partition = scene.topic_on("orders", &[2, 3, 1]).await;
+    scene.kill(&[1]).await;
+    let lost = append(&scene.handles(), partition, "lost").await.base_offset;
+    scene.kill(&[2, 3]).await;
+    scene.start(1).await;
+
+    scene.recover(1, json!({ "lost": [2, 3] })).await;
+    scene.continues(partition).await;
+    let records = read_all(&scene.handles(), partition).await;
+    assert!(records.iter().all(|(offset, value)| (*offset > lost) == (value == "after")), "{records:?}");
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_that_skips_its_lost_offsets_loses_no_new_message_and_no_new_dead_letter() {
+    Box::pin(consume_across_a_recovery(Scene::new(4).await)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_queue_that_reuses_its_offsets_loses_no_new_message_and_no_new_dead_letter() {
+    let mut world = World::new(4, 3);
+    world.formats.extend([1, 2, 3, 4].map(|node| (node, Formats { storage: 7, ..Formats::OURS })));
+    Box::pin(consume_across_a_recovery(Scene::of(world).await)).await;
+}
+
+async fn consume_across_a_recovery(mut scene: Scene) {
     const REJECT: Verdict = Verdict::Reject(Reason::Rejected);
 
-    let mut scene = Scene::new(4).await;
     let dead_letter_routing_key = Some("dead".to_owned());
     let arguments =
         Arguments { dead_letter_exchange: Some(String::new()), dead_letter_routing_key, ..Arguments::default() };

@@ -250,11 +250,14 @@ async fn read_from(handles: &NodeHandles, partition: PartitionRef) -> Result<Vec
         let read = handles.log.read(read_request(partition, offset)).await?;
         for stored in &read.batches {
             let view = wire::kafka::Batch::take(&mut stored.bytes.clone()).unwrap();
+            offset = stored.next_offset;
+            if view.header().is_control() {
+                continue;
+            }
             for (place, record) in (0..).zip(view.records(1 << 20).unwrap()) {
                 let value = record.unwrap().value.unwrap();
                 values.push((stored.base_offset + place, String::from_utf8(value.to_vec()).unwrap()));
             }
-            offset = stored.next_offset;
         }
         if offset >= read.high_watermark {
             return Ok(values);

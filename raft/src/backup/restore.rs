@@ -47,6 +47,8 @@ pub struct Restore {
     pub segment: Segment,
     /// The log and its records lose their TTLs.
     pub lifts_deadlines: bool,
+    /// The entries with which a partition skips the offsets that the copied log may have assigned later.
+    pub gap: Vec<Payload>,
     /// Compresses the entries, which a backup holds uncompressed.
     pub compression: Option<Codec>,
 }
@@ -97,6 +99,7 @@ impl Restore {
             additions.extend(lifting(&machine));
             additions.extend(queue_lifting(&machine));
         }
+        additions.extend(self.gap.iter().cloned());
         for payload in additions {
             self.append(writer, &machine, Vec::from_iter(next_frame(&machine, &payload))).await?;
         }

@@ -2,13 +2,15 @@
 //!
 //! Each method closes the group if it is open, and leaves it closed. The caller must have stopped the group's actor.
 //! Invariants: a crash leaves a replica as it was or fully rewritten, except that its term may have risen. Everything
-//! but the recovery record is stored in the forms that Raft itself writes, so every storage level allows it.
+//! but the recovery record and the caller's entries is stored in the forms that Raft itself writes, so every storage
+//! level allows it.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::command::Payload;
 use model::controller::Image;
 use model::controller::recovery::{ForcedReplica, INDEXES_SKIPPED, Installation, RecoveryRecord};
 use model::coordinator::transaction::TransactionState;
@@ -81,19 +83,20 @@ impl RaftGroups {
     }
 
     /// Makes a replica the only voter of its group, and commits its whole log. A replica that does not exist yet starts
-    /// with an empty log. A quarantine ends, because this replica is the best copy that is left. Returns the
-    /// transactional ids whose open transactions a coordinator shard has aborted.
+    /// with an empty log. A quarantine ends, because this replica is the best copy that is left. A partition gets the
+    /// entries of `gap` before any leader can append. Returns the transactional ids whose open transactions a
+    /// coordinator shard has aborted.
     ///
     /// # Errors
     /// The disk fails, the replica cannot be read, or its term is not below `forced.term`.
-    pub async fn force(&self, forced: ForcedReplica, kind: Kind) -> io::Result<Vec<String>> {
+    pub async fn force(&self, forced: ForcedReplica, kind: Kind, gap: Vec<Payload>) -> io::Result<Vec<String>> {
         let _reservation = self.reserve_closed(forced.group).await?;
         let Inner { writer, reader, .. } = &*self.inner;
         owner::claim(writer, reader, forced.group, forced.replica).await.map_err(io::Error::other)?;
 
         let log = self.open_log(forced.group, forced.term)?;
         match kind {
-            Kind::Partition => self.force_partition(forced, log).await.map(|()| Vec::new()),
+            Kind::Partition => self.force_partition(forced, log, gap).await.map(|()| Vec::new()),
             Kind::Coordinator => self.force_shard(forced, log).await,
             Kind::Controller => Err(io::Error::other("the controller is recovered by installing its metadata")),
         }
@@ -109,7 +112,7 @@ impl RaftGroups {
     }
 
     /// Appends a membership entry, because the log of a partition is its data and must stay.
-    async fn force_partition(&self, forced: ForcedReplica, mut log: LogStore) -> io::Result<()> {
+    async fn force_partition(&self, forced: ForcedReplica, mut log: LogStore, gap: Vec<Payload>) -> io::Result<()> {
         let ForcedReplica { group, replica, term } = forced;
         let Inner { writer, reader, .. } = &*self.inner;
         let machine = StateMachine::open(group, Kind::Partition, writer.clone(), reader.clone(), None).await?;
@@ -125,6 +128,7 @@ impl RaftGroups {
         if complete_at.is_some_and(|index| index > last) {
             payloads.extend(new_log_start(&machine));
         }
+        payloads.extend(gap);
         payloads.push(to_payload(EntryPayload::Membership(only_voter(replica))));
 
         let entries = (last + 1..).zip(payloads).map(|(index, payload)| LogEntry { index, term, payload }).collect();

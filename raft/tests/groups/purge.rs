@@ -356,6 +356,7 @@ async fn restored(bytes: &[u8], last: u64) -> (Cluster, Group) {
         voters: [replica(7)].into(),
         segment: SEGMENT,
         lifts_deadlines: false,
+        gap: Vec::new(),
         compression: None,
     };
     let open = || {

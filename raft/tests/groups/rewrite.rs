@@ -18,7 +18,8 @@ const TOKEN: u64 = 7;
 const NEXT_PRODUCER_ID: i64 = 77;
 
 async fn force(cluster: &Cluster, node: u32, term: u64) -> io::Result<Vec<String>> {
-    cluster.nodes[&node].force(ForcedReplica { group: GROUP, replica: replica(node), term }, cluster.kind).await
+    let forced = ForcedReplica { group: GROUP, replica: replica(node), term };
+    cluster.nodes[&node].force(forced, cluster.kind, Vec::new()).await
 }
 
 /// Opens the group on `node`, and waits until the node leads it.

@@ -83,7 +83,7 @@ async fn later_versions_stop_the_replica() {
     let found = model::controller::Command::Found { cluster_id: "c".to_owned(), founders: 1 };
     let found = Payload::command(Tag::Controller, 1, storage::codec::encode(&found));
     for (kind, entry, version) in
-        [(Kind::Partition, settled, 1), (Kind::Partition, append, 7), (Kind::Controller, found, 1)]
+        [(Kind::Partition, settled, 1), (Kind::Partition, append, 8), (Kind::Controller, found, 1)]
     {
         let words = stopped_by(kind, of_version(version, entry)).await;
         assert!(words.contains(&format!("version {version}")), "{words}");

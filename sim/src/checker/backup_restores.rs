@@ -206,6 +206,7 @@ async fn restore_and_start(disk: &SimDisk, kind: Kind, copy: &GroupCopy) -> anyh
         voters: [replica].into(),
         segment: Segment::default(),
         lifts_deadlines: false,
+        gap: Vec::new(),
         compression: None,
     };
     restore.write(&writer, &reader, &mut kept.into_iter().map(Ok::<Frame, io::Error>)).await?;

@@ -60,8 +60,11 @@ impl Placer<'_> {
             Some(_) => LogOutcome::Intact,
         };
         let discarded = if electable.is_none() { replicas.damaged_ahead_of(source) } else { Vec::new() };
+        let is_source_incomplete =
+            outcome == LogOutcome::Forced && source.is_some_and(|source| replicas.is_incomplete(source));
         let source = source.map(|source| source.id).or(partition.replicas.first().copied());
-        Some(LogPlan { group, outcome, source, nodes: partition.wanted().map(ReplicaId::node).collect(), discarded })
+        let nodes = partition.wanted().map(ReplicaId::node).collect();
+        Some(LogPlan { group, outcome, source, is_source_incomplete, nodes, discarded })
     }
 
     /// The partition's replica assignment without the lost nodes. New replicas on surviving nodes restore the

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{INCARNATIONS_SKIPPED, TERMS_SKIPPED};
 use crate::controller::{Image, Node};
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::named::is_default;
 use crate::planted::{self, Bug};
 
 /// The term and index of a Raft log entry. Of two logs, the one whose last entry compares greater is more up to date.
@@ -31,6 +32,15 @@ pub struct StoredReplica {
     /// The voters of the newest membership in the log: one set, or two in a joint configuration.
     pub voters: Vec<BTreeSet<ReplicaId>>,
     pub is_quarantined: bool,
+}
+
+/// Where the records of a running replica end, as far as the replica knows them to be committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordsEnd {
+    /// The offset after the last record.
+    pub offset: i64,
+    /// The largest timestamp of a record, in ms since 1970. `None` if no record has one.
+    pub newest_ms: Option<i64>,
 }
 
 /// The progress of a recovery as a node stores it, so that an interrupted recovery can be repeated.
@@ -62,6 +72,9 @@ pub struct NodeSurvey {
     pub heard: BTreeSet<NodeId>,
     pub replicas: BTreeMap<GroupId, StoredReplica>,
     pub record: RecoveryRecord,
+    /// The ends of the partitions' running replicas. A node of release 0.5.0 reports none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ends: BTreeMap<GroupId, RecordsEnd>,
 }
 
 /// Each surviving node's report of the replicas on its disk, from which a disaster recovery is planned.
@@ -165,6 +178,13 @@ impl<'a> Replicas<'a> {
             return self.with_log().min_by_key(|replica| replica.last);
         }
         self.most_up_to_date()
+    }
+
+    /// Whether `source` is neither a voter nor as up to date as one. Such a replica was still being copied, and its log
+    /// can end anywhere. A replica whose own log makes it a voter has every entry from before that membership.
+    pub(super) fn is_incomplete(&self, source: &StoredReplica) -> bool {
+        let has_log_of_voter = self.with_log().any(|other| other.has_voter(other.id) && other.last <= source.last);
+        !has_log_of_voter && !planted::is(Bug::RecoveryTrustsCopy)
     }
 
     /// The nodes whose damaged replicas may hold entries that are missing in `source`, the replica from which the

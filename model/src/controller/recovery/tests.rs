@@ -280,6 +280,24 @@ fn a_plan_names_the_damaged_replicas_that_may_hold_the_last_copy_of_an_entry() {
 }
 
 #[test]
+fn a_source_is_incomplete_unless_it_has_the_log_of_a_voter() {
+    let voters = [2, 4, 5];
+    let copy = |index| stored(1, 3, index, &voters);
+    let voter = stored(2, 3, 5, &voters);
+    let damaged_voter = StoredReplica { is_quarantined: true, ..voter.clone() };
+    let source = |on_disks| {
+        let log = plan(&image(&[2, 4, 5, 1]), &survey(&[1, 2, 3], on_disks)).logs.remove(0);
+        assert_eq!(log.outcome, LogOutcome::Forced);
+        (log.source.unwrap(), log.is_source_incomplete)
+    };
+
+    assert_eq!(source(vec![copy(2)]), (replica(1), true));
+    assert_eq!(source(vec![copy(2), damaged_voter]), (replica(1), true));
+    assert_eq!(source(vec![copy(2), voter.clone()]), (replica(2), false));
+    assert_eq!(source(vec![copy(6), voter]), (replica(1), false));
+}
+
+#[test]
 fn a_running_replacement_of_a_lost_node_is_a_survivor() {
     let mut survey = survey(&[1, 2, 3], Vec::new());
     let mut after = Image::restore(plan(&image(&[1, 2, 3]), &survey).metadata);

@@ -266,7 +266,7 @@ fn an_undecodable_entry_changes_nothing() {
     };
     assert_eq!(log.apply(hostile(&[0, 0], 1)).0, Replied::Dead(DeadReason::Body));
     assert_eq!(log.apply(hostile(&[9, 0, 0], 1)).0, Replied::Dead(DeadReason::Body));
-    assert_eq!(log.apply(hostile(&[], 7)).0, Replied::Dead(DeadReason::Header("version 7".into())));
+    assert_eq!(log.apply(hostile(&[], 8)).0, Replied::Dead(DeadReason::Header("version 8".into())));
     let undecoded = Payload::command(Tag::CursorBatch, 0, Bytes::from_static(b"junk"));
     assert_eq!(log.apply(undecoded).0, Replied::Dead(DeadReason::Body));
     assert_eq!((log.machine.next_offset(), log.machine.cursor(0).cloned()), (0, before));

@@ -7,12 +7,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Buf;
+use model::command::Payload;
 use model::controller::topology::{Exchange, LogKind, Queue};
-use model::controller::{ControllerMachine, Image, STORAGE_VERSION};
+use model::controller::{ControllerMachine, Image, STORAGE_VERSION, Topic};
 use model::{GroupId, NodeId, ReplicaId, StoreId};
 use node_cluster::Policies;
 use node_cluster::bootstrap::Roster;
 use node_cluster::compression::codec_of;
+use node_cluster::log::offset_gap;
 use node_peer::peer::directory::Member;
 use raft::Kind;
 use raft::backup::{Frame, Restore, without_deleted};
@@ -36,6 +38,8 @@ pub struct RestoreOptions {
     pub keeps_expired: bool,
     /// Neither TLS nor a login is required, whatever the copied cluster required.
     pub is_open: bool,
+    /// Each log continues after an offset gap, as after a recovery. Has no effect below storage level 8.
+    pub skips_offsets: bool,
 }
 
 pub struct NewCluster {
@@ -45,11 +49,12 @@ pub struct NewCluster {
     controller: Frame,
     policies: Policies,
     keeps_expired: bool,
+    skips_offsets: bool,
 }
 
 impl NewCluster {
     pub fn plan(directory: BackupDirectory, manifest: Manifest, shape: RestoreOptions) -> Result<Self, Error> {
-        let RestoreOptions { cluster_id, nodes, keeps_expired, is_open } = shape;
+        let RestoreOptions { cluster_id, nodes, keeps_expired, is_open, skips_offsets } = shape;
         let (frame, mut copied) = directory.controller()?;
         let nodes = nodes.unwrap_or(copied.nodes.len() as u32);
         let mut seed = Sha256::new_with_prefix(format!("{cluster_id} {nodes}"));
@@ -63,6 +68,9 @@ impl NewCluster {
             seed.update("open");
             copied.security_mut().switches = Default::default();
         }
+        if skips_offsets {
+            seed.update("skips offsets");
+        }
 
         let store = |node: u32| StoreId((&seed.clone().chain_update(node.to_be_bytes()).finalize()[..]).get_u64());
         let stores: BTreeMap<_, _> = (1..=nodes).map(|node| (NodeId(node), store(node))).collect();
@@ -72,7 +80,7 @@ impl NewCluster {
         if image.feature(STORAGE_VERSION) > STORAGE_VERSION.max {
             return Err(Error::Newer);
         }
-        Ok(Self { image, manifest, directory, controller, policies: Policies::default(), keeps_expired })
+        Ok(Self { image, manifest, directory, controller, policies: Policies::default(), keeps_expired, skips_offsets })
     }
 
     /// The topics that have records older than their retention at `at_ms`.
@@ -176,6 +184,7 @@ impl NewCluster {
             voters,
             segment: Default::default(),
             lifts_deadlines: false,
+            gap: Vec::new(),
             compression: None,
         };
         let written = restore.write(&writer, &reader, &mut std::iter::once(Ok(self.controller.clone()))).await;
@@ -189,6 +198,7 @@ impl NewCluster {
                 segment: self.image.configs().retention(topic, Some(node)).segment,
                 lifts_deadlines: self.keeps_expired
                     && self.image.queue_of_topic(topic.id).is_some_and(|queue| self.may_lose_to_ttl(queue)),
+                gap: self.gap(topic, placed.group),
                 compression: codec_of(&self.image, topic.id, node),
             };
             let path = self.directory.path_of(placed.group);
@@ -207,6 +217,15 @@ impl NewCluster {
             }
         }
         Ok(())
+    }
+
+    /// The entries that follow the log of `group`. The bytes of its backup stand for the number of its records, which
+    /// only another pass could tell.
+    fn gap(&self, topic: &Topic, group: GroupId) -> Vec<Payload> {
+        if !self.skips_offsets {
+            return Vec::new();
+        }
+        offset_gap::entries(&self.image, topic, self.manifest.parts.get(&group).map(|part| part.bytes))
     }
 
     /// Takes the place of a log that was left out. A queue numbers its dead letters by the index of its log, and their

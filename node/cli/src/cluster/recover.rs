@@ -8,7 +8,7 @@ use node_services::recovery::{
     RecoveredLog, RecoveryOutcome, RecoveryReport, RecoveryRequest, RecoveryState, ResolvedTransaction,
 };
 use node_tools::api;
-use node_tools::output::{Format, list, pairs, print, table};
+use node_tools::output::{Format, list, pairs, print, table, time};
 
 const CONFIRMATION: &str = "\
 Nothing was changed. To carry out this plan, repeat the command with --yes.
@@ -23,6 +23,12 @@ The recovery deletes damaged replicas that may hold the last copy of some record
 
 const NO_SURVIVOR: &str = "Some partitions have no readable replica, so this plan needs --allow-empty.\n";
 
+const INCOMPLETE_COPY: &str =
+    "Some partitions continue from a half-made copy, so this plan needs --allow-incomplete.\n";
+
+const COLUMNS: [&str; 8] =
+    ["NAME", "KIND", "PARTITION", "CONTINUES FROM", "REPLICAS", "MAY BE MISSING", "END OFFSET", "LAST RECORD"];
+
 #[derive(Debug, Args)]
 pub struct Options {
     /// Ids of the nodes that are lost for good, separated by commas
@@ -34,6 +40,9 @@ pub struct Options {
     /// Restart a partition with an empty log if no surviving node has a readable replica of it
     #[arg(long)]
     allow_empty: bool,
+    /// Continue a partition from a half-made copy if no other replica of it survives
+    #[arg(long)]
+    allow_incomplete: bool,
     /// Delete damaged replicas even if they may hold the last copy of some records
     #[arg(long)]
     discard_damaged: bool,
@@ -41,8 +50,8 @@ pub struct Options {
 
 pub async fn run(address: &str, options: &Options, format: Format) -> anyhow::Result<ExitCode> {
     let lost = options.lost.iter().copied().map(NodeId).collect();
-    let Options { yes, allow_empty, discard_damaged, .. } = *options;
-    let request = RecoveryRequest { lost, dry_run: !yes, allow_empty, discard_damaged };
+    let Options { yes, allow_empty, allow_incomplete, discard_damaged, .. } = *options;
+    let request = RecoveryRequest { lost, dry_run: !yes, allow_empty, allow_incomplete, discard_damaged };
     let report = api::recover_cluster(address, &request).bulk().await?;
     print(format, &report, |report| show(report, options))?;
     Ok(ExitCode::SUCCESS)
@@ -56,7 +65,7 @@ fn show(report: &RecoveryReport, options: &Options) -> String {
     }
     if !report.logs.is_empty() {
         let rows: Vec<_> = report.logs.iter().map(log_row).collect();
-        paragraphs.push(table(["NAME", "KIND", "PARTITION", "CONTINUES FROM", "REPLICAS", "MAY BE MISSING"], &rows));
+        paragraphs.push(table(COLUMNS, &rows));
     }
     paragraphs.push(details(report));
 
@@ -79,6 +88,9 @@ fn missing_options(report: &RecoveryReport, options: &Options) -> Vec<String> {
     if !options.allow_empty && report.logs.iter().any(|log| log.outcome == RecoveryOutcome::Empty) {
         notes.push(NO_SURVIVOR.to_owned());
     }
+    if !options.allow_incomplete && report.logs.iter().any(|log| log.source_incomplete) {
+        notes.push(INCOMPLETE_COPY.to_owned());
+    }
     if !options.discard_damaged && report.logs.iter().any(|log| !log.discarded.is_empty()) {
         notes.push(DAMAGED_LAST_COPY.to_owned());
     }
@@ -94,7 +106,7 @@ fn summary(report: &RecoveryReport) -> String {
     ])
 }
 
-fn log_row(log: &RecoveredLog) -> [String; 6] {
+fn log_row(log: &RecoveredLog) -> [String; 8] {
     let name = match (&log.queue, log.vhost.as_deref()) {
         (Some(queue), Some(vhost)) if vhost != "/" => format!("{queue} (vhost {vhost})"),
         (Some(queue), _) => queue.clone(),
@@ -102,6 +114,7 @@ fn log_row(log: &RecoveredLog) -> [String; 6] {
     };
     let missing = match log.outcome {
         RecoveryOutcome::Intact => "nothing",
+        RecoveryOutcome::Forced if log.source_incomplete => "most records: only a half-made copy survives",
         RecoveryOutcome::Forced => "the last writes",
         RecoveryOutcome::Empty => "everything: no readable replica survives",
         RecoveryOutcome::Deleted => "everything: the exclusive queue is deleted",
@@ -111,7 +124,9 @@ fn log_row(log: &RecoveredLog) -> [String; 6] {
     } else {
         format!("{missing}; the damaged replica on node {} is deleted", list(&log.discarded))
     };
-    [name, log.kind.clone(), log.partition.to_string(), source(log.source), list(&log.replicas), missing]
+    let end = log.end_offset.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
+    let last = log.last_record_ms.map_or_else(|| "-".to_owned(), time);
+    [name, log.kind.clone(), log.partition.to_string(), source(log.source), list(&log.replicas), missing, end, last]
 }
 
 fn source(node: Option<NodeId>) -> String {

@@ -263,7 +263,8 @@ fn recovery(test: &mut impl ExampleCheck) {
     let voters = vec![[REPLICA].into()];
     let stored = StoredReplica { id: REPLICA, term: 4, last: Some(installation.last), voters, is_quarantined: true };
     let record = RecoveryRecord { token: Some(token), forced: installation.forced.clone(), ..Default::default() };
-    let survey = NodeSurvey { heard: [NODE].into(), replicas: [(GROUP, stored)].into(), record };
+    let survey =
+        NodeSurvey { heard: [NODE].into(), replicas: [(GROUP, stored)].into(), record, ..NodeSurvey::default() };
     test.check(RecoverySurvey {}, survey);
 
     test.check(StoredMetadata {}, Bytes::from_static(BINARY));

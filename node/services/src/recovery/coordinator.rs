@@ -54,7 +54,7 @@ pub(super) async fn recover(
     if request.dry_run || !plan.is_needed {
         return Ok(report);
     }
-    run.check_losses(&report)?;
+    check_losses(request, &report)?;
 
     let lost = Vec::from_iter(request.lost.iter().map(|node| node.0));
     recovery.0.access.note_change(caller, format!("recover the cluster from the loss of the nodes {lost:?}"));
@@ -125,24 +125,13 @@ impl Run<'_> {
         raft::decode_metadata(&bytes).map_err(|_| PeerCallError::Unexpected(node))
     }
 
-    fn check_losses(&self, report: &RecoveryReport) -> Result<(), UnconfirmedLoss> {
-        let RecoveryRequest { allow_empty, discard_damaged, .. } = *self.request;
-        if !discard_damaged && let Some(names) = name_logs(report, |log| !log.discarded.is_empty()) {
-            return Err(UnconfirmedLoss::DamagedReplica(names));
-        }
-        if !allow_empty && let Some(names) = name_logs(report, |log| log.outcome == RecoveryOutcome::Empty) {
-            return Err(UnconfirmedLoss::NoSurvivor(names));
-        }
-        Ok(())
-    }
-
     async fn carry_out(&self, survivors: &BTreeSet<NodeId>) -> Result<RecoveryReport, RecoveryError> {
         self.step(survivors, RecoveryStep::Freeze).await?;
 
         // The metadata may have changed until the freeze.
         let Planned { image, survey, plan } = self.plan().await?;
         let mut report = RecoveryReport::new(&image, &survey, &plan);
-        self.check_losses(&report)?;
+        check_losses(self.request, &report)?;
         if let Some((node, _)) = survey.0.iter().find(|(_, node)| node.record.token != Some(self.token)) {
             return Err(RecoveryError::NotFrozen(*node));
         }
@@ -255,6 +244,20 @@ impl Run<'_> {
     }
 }
 
+fn check_losses(request: &RecoveryRequest, report: &RecoveryReport) -> Result<(), UnconfirmedLoss> {
+    let RecoveryRequest { allow_empty, allow_incomplete, discard_damaged, .. } = *request;
+    if !discard_damaged && let Some(names) = name_logs(report, |log| !log.discarded.is_empty()) {
+        return Err(UnconfirmedLoss::DamagedReplica(names));
+    }
+    if !allow_empty && let Some(names) = name_logs(report, |log| log.outcome == RecoveryOutcome::Empty) {
+        return Err(UnconfirmedLoss::NoSurvivor(names));
+    }
+    if !allow_incomplete && let Some(names) = name_logs(report, |log| log.source_incomplete) {
+        return Err(UnconfirmedLoss::IncompleteCopy(names));
+    }
+    Ok(())
+}
+
 /// Names the first log that matches, and counts the others. `None` if no log matches.
 fn name_logs(report: &RecoveryReport, matches: fn(&RecoveredLog) -> bool) -> Option<String> {
     let mut logs = report.logs.iter().filter(|log| matches(log));
@@ -268,4 +271,30 @@ fn name_logs(report: &RecoveryReport, matches: fn(&RecoveredLog) -> bool) -> Opt
 fn shards_of(image: &Image) -> BTreeSet<GroupId> {
     let shards = image.topic(CONSUMER_OFFSETS).into_iter().flat_map(|topic| &topic.partitions);
     shards.map(|shard| shard.group).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_half_made_copy_needs_an_option_of_its_own() {
+        let log = json!({
+            "topic": "ledger", "partition": 0, "kind": "topic", "outcome": "forced", "may_have_lost_writes": true,
+            "source": 1, "source_incomplete": true, "replicas": [1], "discarded": []
+        });
+        let report = json!({
+            "state": "planned", "lost": [2], "survivors": [1], "logs": [log],
+            "metadata": { "may_have_lost_writes": false, "voters": [1] },
+            "unknown_replicas": [], "offsets": [], "transactions": [], "warnings": []
+        });
+        let report: RecoveryReport = serde_json::from_value(report).unwrap();
+
+        let others = RecoveryRequest { allow_empty: true, discard_damaged: true, ..RecoveryRequest::default() };
+        let rejection = check_losses(&others, &report);
+        assert!(matches!(rejection, Err(UnconfirmedLoss::IncompleteCopy(names)) if names == "ledger-0"));
+        check_losses(&RecoveryRequest { allow_incomplete: true, ..RecoveryRequest::default() }, &report).unwrap();
+    }
 }

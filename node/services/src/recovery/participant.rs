@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use model::controller::recovery::{ForcedReplica, NodeSurvey, StoredReplica};
+use model::controller::recovery::{ForcedReplica, NodeSurvey, RecordsEnd, StoredReplica};
+use model::partition::PartitionMachine;
 use model::{GroupId, NodeId};
 use node_base::retry::Retry;
 use node_base::router::Liveness;
+use node_cluster::log::offset_gap;
 use node_cluster::{Context, SuspensionGuard, floor};
 use node_peer::peer::handlers::Handlers;
 use node_peer::peer::rejection::RemoteError;
@@ -59,12 +61,21 @@ fn running_context(recovery: &Recovery) -> Result<Arc<Context>, RemoteError> {
 async fn survey(recovery: &Recovery, context: &Context) -> Result<NodeSurvey, RemoteError> {
     let heard = heard_nodes(recovery).await;
     let mut replicas = stored_replicas(recovery).await.map_err(RemoteError::failed)?;
-    // A replica that fails to open is quarantined without a record on the disk.
+    let mut ends = BTreeMap::new();
     for (group, replica) in &mut replicas {
+        // A replica that fails to open is quarantined without a record on the disk.
         replica.is_quarantined |= recovery.router.quarantined(*group).is_some();
+        if let Some(end) = recovery.router.raft(*group).and_then(|raft| raft.partition(records_end)) {
+            ends.insert(*group, end);
+        }
     }
     let record = context.groups.recovery_record().map_err(RemoteError::failed)?;
-    Ok(NodeSurvey { heard, replicas, record })
+    Ok(NodeSurvey { heard, replicas, record, ends })
+}
+
+fn records_end(log: &PartitionMachine) -> RecordsEnd {
+    let (newest_ms, _) = log.max_timestamp();
+    RecordsEnd { offset: log.next_offset(), newest_ms: (newest_ms >= 0).then_some(newest_ms) }
 }
 
 /// The replicas on the disk. If the read finds damage in a running replica, this function waits for the repair: the
@@ -190,11 +201,19 @@ async fn force(recovery: &Recovery, context: &Context, forced: ForcedReplica) ->
     }
 
     let kind = if topic.is_internal() { raft::Kind::Coordinator } else { raft::Kind::Partition };
+    let gap = offset_gap::entries(&image, topic, known_size(recovery, forced));
     let _suspended = suspend(context, group).await?;
-    let result = context.groups.force(forced, kind).await;
+    let result = context.groups.force(forced, kind, gap).await;
     let aborted = result.map_err(|error| RemoteError::failed(format!("{name}: {error}")))?;
     tracing::warn!(group = group.0, partition = %name, term, "a recovery has made this replica the only voter");
     Ok(aborted)
+}
+
+/// The number of records that the partition has had. A new replica or a half-made copy says nothing about that.
+fn known_size(recovery: &Recovery, forced: ForcedReplica) -> Option<u64> {
+    let raft = recovery.router.raft(forced.group)?;
+    let is_voter = raft.metrics().status.voters.contains(&forced.replica);
+    raft.partition(|log| log.next_offset().unsigned_abs()).filter(|_| is_voter)
 }
 
 async fn suspend(context: &Context, group: GroupId) -> Result<SuspensionGuard<'_>, RemoteError> {

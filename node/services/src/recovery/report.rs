@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use model::controller::Image;
 use model::controller::recovery::{LogOutcome, LogPlan, Plan, Survey};
 use model::level::Level;
+use model::named::is_default;
 use model::planted::{self, Bug};
 use model::{GroupId, NodeId, ReplicaId};
 use node_peer::rpc::recovery::{ClampedOffset, ResolvedTransaction, StepReport};
@@ -24,6 +25,9 @@ pub struct RecoveryRequest {
     /// Restart a partition with an empty log if no surviving node has a readable replica of it.
     #[serde(default)]
     pub allow_empty: bool,
+    /// Continue a partition from a half-made copy if no other replica of it survives.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub allow_incomplete: bool,
     /// Delete damaged replicas even if they may hold the last copy of some records.
     #[serde(default)]
     pub discard_damaged: bool,
@@ -96,6 +100,14 @@ pub struct RecoveredLog {
     /// The node whose replica continues. Null if the partition restarts empty or is deleted.
     #[schema(value_type = Option<u32>)]
     pub source: Option<NodeId>,
+    /// Whether that replica is a half-made copy, which had not become a voter. Most records may then be missing.
+    #[serde(default)]
+    pub source_incomplete: bool,
+    /// The offset after the last record that the replica knows to be committed. Null if the replica is not running, or
+    /// if its node runs release 0.5.0.
+    pub end_offset: Option<i64>,
+    /// The time of the replica's newest record, in ms since 1970. Null without `end_offset`, or without a record.
+    pub last_record_ms: Option<i64>,
     /// The nodes that hold the partition once its new replicas have caught up.
     #[schema(value_type = Vec<u32>)]
     pub replicas: Vec<NodeId>,
@@ -127,7 +139,7 @@ pub struct UnknownReplica {
 
 impl RecoveryReport {
     pub(super) fn new(image: &Image, survey: &Survey, plan: &Plan) -> Self {
-        let mut logs = Vec::from_iter(plan.logs.iter().filter_map(|log| describe_log(image, log)));
+        let mut logs = Vec::from_iter(plan.logs.iter().filter_map(|log| describe_log(image, survey, log)));
         logs.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
 
         let mut unknown_replicas = Vec::new();
@@ -161,7 +173,7 @@ impl RecoveryReport {
     }
 }
 
-fn describe_log(image: &Image, log: &LogPlan) -> Option<RecoveredLog> {
+fn describe_log(image: &Image, survey: &Survey, log: &LogPlan) -> Option<RecoveredLog> {
     let (topic, index) = image.partition_of_group(log.group)?;
     let queue = image.queue_of_topic(topic.id);
     let outcome = match log.outcome {
@@ -170,6 +182,8 @@ fn describe_log(image: &Image, log: &LogPlan) -> Option<RecoveredLog> {
         LogOutcome::Empty => RecoveryOutcome::Empty,
         LogOutcome::Deleted => RecoveryOutcome::Deleted,
     };
+    let source = log.source.filter(|_| outcome != RecoveryOutcome::Empty).map(ReplicaId::node);
+    let end = source.and_then(|node| survey.0.get(&node)?.ends.get(&log.group));
     Some(RecoveredLog {
         topic: topic.name.clone(),
         partition: index.0,
@@ -178,7 +192,10 @@ fn describe_log(image: &Image, log: &LogPlan) -> Option<RecoveredLog> {
         vhost: queue.map(|queue| queue.vhost.clone()),
         outcome,
         may_have_lost_writes: outcome != RecoveryOutcome::Intact && !planted::is(Bug::RecoveryHidesLoss),
-        source: log.source.filter(|_| outcome != RecoveryOutcome::Empty).map(ReplicaId::node),
+        source,
+        source_incomplete: log.is_source_incomplete,
+        end_offset: end.map(|end| end.offset),
+        last_record_ms: end.and_then(|end| end.newest_ms),
         replicas: log.nodes.clone(),
         discarded: log.discarded.clone(),
     })
@@ -214,6 +231,21 @@ fn warnings(image: &Image, plan: &Plan) -> Vec<String> {
         } else {
             "Too few nodes remain, so some partitions get a lower replication factor. After you have added nodes, \
              raise it with `flotilla topic alter NAME --replication N`."
+        });
+    }
+
+    let has_lost_offsets = |log: &LogPlan| {
+        let has_records = image.partition_of_group(log.group).is_some_and(|(topic, _)| !topic.is_internal());
+        has_records && matches!(log.outcome, LogOutcome::Forced | LogOutcome::Empty)
+    };
+    if plan.logs.iter().any(has_lost_offsets) {
+        warnings.push(if image.settings.has(Level::V8) {
+            "Partitions that may have lost writes skip millions of offsets, so that no new message gets the offset or \
+             the sequence number of a lost one."
+        } else {
+            "The storage.version is below 8, so new messages get the offsets and sequence numbers of lost ones. Stop \
+             the clients of partitions that may have lost writes before the recovery, and discard the offsets that \
+             they have stored."
         });
     }
     warnings.into_iter().map(str::to_owned).collect()

@@ -44,7 +44,8 @@ fn answers() {
     let stored = StoredReplica { id: replica(2), term: 4, last: Some(LAST), voters, is_quarantined: true };
     let Installation { forced, emptied, unknown, .. } = installation();
     let record = RecoveryRecord { token: Some(u64::MAX), is_frozen: true, forced, emptied, unknown };
-    let survey = NodeSurvey { heard: [NodeId(1)].into(), replicas: [(GROUP, stored)].into(), record };
+    let survey =
+        NodeSurvey { heard: [NodeId(1)].into(), replicas: [(GROUP, stored)].into(), record, ..NodeSurvey::default() };
 
     let topic = "orders".to_owned();
     let offset = ClampedOffset { group: "readers".to_owned(), topic: topic.clone(), partition: 1, before: 9, after: 7 };
