@@ -35,7 +35,7 @@ use crate::panics;
 use crate::report::PROVES_NOTHING;
 use crate::schedule::Act;
 use action::Layout;
-use checker::{Observers, leaderless_reported, logs_replicated, runbook_heals, writes_survive};
+use checker::{Observers, leaderless_reported, logs_replicated, offsets_stay_valid, runbook_heals, writes_survive};
 use shared::SharedWorld;
 use world::World;
 
@@ -82,6 +82,7 @@ async fn act_and_check(world: &SharedWorld, acts: &[Act]) {
     let Some(contents) = runbook_heals::check(world).await else { return };
     world.with(|world| writes_survive::check(world, &contents));
     logs_replicated::check(world, acts).await;
+    offsets_stay_valid::check(world, &contents).await;
 
     if effective == 0 {
         world.violate(format!("no action took effect: {PROVES_NOTHING}"));

@@ -1,6 +1,7 @@
 //! The promises of the lifecycle simulation, one per file. They judge by the disks and by what the world has done.
 
 mod automatic_moves_safe;
+pub mod copies_named;
 mod guards_hold;
 mod headroom_kept;
 pub mod impostors_rejected;
@@ -9,6 +10,7 @@ pub mod leaderless_reported;
 pub mod logs_replicated;
 mod loss_repaired;
 pub mod metadata_prompt;
+pub mod offsets_stay_valid;
 pub mod one_cluster;
 mod plan_reached;
 mod reserve_kept;

@@ -9,7 +9,7 @@ use node_admin::views::{Health, OperationView};
 use node_services::recovery::RecoveryReport;
 use serde_json::json;
 
-use super::checker::writes_survive;
+use super::checker::{copies_named, offsets_stay_valid, writes_survive};
 use super::shared::{Request, SharedWorld};
 use super::tuning::{RECOVERY_DELAY, RECOVERY_TIMEOUT, RETRY_INTERVAL};
 use super::world::{StartOptions, World};
@@ -181,7 +181,9 @@ async fn attempt_recovery(
         world.gateways().into_iter().max_by_key(|host| world.handles(*host).map(|handles| handles.image().version))
     });
     let request = |dry_run: bool, timeout: Duration| {
-        let body = json!({ "lost": lost, "dry_run": dry_run, "allow_empty": true, "discard_damaged": true });
+        let body = json!({
+            "lost": lost, "dry_run": dry_run, "allow_empty": true, "allow_incomplete": true, "discard_damaged": true
+        });
         Request { host, timeout, ..Request::new("POST", RECOVER_PATH, body) }
     };
 
@@ -192,6 +194,8 @@ async fn attempt_recovery(
     let unheld = world.with(|world| writes_survive::unheld(world, &plan.survivors));
     // The plan counts too, because an interrupted recovery has no other report.
     world.with(|world| {
+        copies_named::check(world, &plan);
+        offsets_stay_valid::remember_positions(world);
         writes_survive::excuse(world, &unheld, &plan);
         world.recovery.is_unfinished = true;
     });

@@ -4,6 +4,7 @@
 //! The generator only assumes that its actions succeed. An action for a node that does not exist is skipped in the run.
 
 mod repairs;
+pub mod half_made_copy;
 
 use std::ops::{Range, RangeInclusive};
 
@@ -245,6 +246,7 @@ pub fn schedule(seed: u64) -> Schedule {
         generator.at_ms = 0;
         generator.then_for(AT_ONCE, 3_000..6_000, Action::ThrottledMoves);
     }
+    half_made_copy::draw(&mut generator);
     generator.finish()
 }
 

@@ -98,7 +98,7 @@ pub async fn write(world: &SharedWorld, log: Log) -> Result<(), String> {
     let group = world.with(|world| log.group(&world.image)).ok_or("the log does not exist")?;
     let host = world.with(|world| gateway_for(world, group)).ok_or("no node is available")?;
     let number = world.with(|world| {
-        world.writes.push(Write { group, acknowledged: None, may_be_lost: false });
+        world.writes.push(Write { group, acknowledged: None, offset: None, may_be_lost: false });
         world.writes.len() - 1
     });
 
@@ -112,7 +112,8 @@ pub async fn write(world: &SharedWorld, log: Log) -> Result<(), String> {
             let mut padding = vec![0_u8; if name == BALLAST { BALLAST_RECORD_BYTES } else { 0 }];
             world.with(|world| world.rng.fill(padding.as_mut_slice()));
             let value = [token.into_bytes(), padding].concat();
-            world.call(host, WRITE_TIMEOUT, |handles| append(handles, group, value)).await
+            let appended = world.call(host, WRITE_TIMEOUT, |handles| append(handles, group, value)).await;
+            appended.map(|offset| world.with(|world| world.writes[number].offset = Some(offset)))
         }
     };
 
@@ -157,7 +158,13 @@ pub async fn read(world: &SharedWorld, group: GroupId) -> Result<Vec<usize>, Str
         let count = world.with(|world| world.writes.len());
         return world.call(host, REQUEST_TIMEOUT, |handles| read_offsets(handles, count)).await;
     }
-    world.call(host, REQUEST_TIMEOUT, |handles| read_records(handles, group)).await
+    world.call(host, REQUEST_TIMEOUT, |handles| read_records(handles, group, SeekTo::Start)).await
+}
+
+/// Reads a topic's partition as a consumer does that resumes at `offset`.
+pub async fn read_from(world: &SharedWorld, group: GroupId, offset: i64) -> Result<Vec<usize>, String> {
+    let host = world.with(|world| gateway_for(world, group)).ok_or("no node is available")?;
+    world.call(host, REQUEST_TIMEOUT, |handles| read_records(handles, group, SeekTo::Offset(offset))).await
 }
 
 fn text(error: impl Display) -> String {
@@ -202,7 +209,7 @@ async fn publish(handles: NodeHandles, body: String) -> Result<(), String> {
     }
 }
 
-async fn append(handles: NodeHandles, group: GroupId, value: Vec<u8>) -> Result<(), String> {
+async fn append(handles: NodeHandles, group: GroupId, value: Vec<u8>) -> Result<i64, String> {
     let image = handles.image();
     let (topic, index) = image.partition_of_group(group).ok_or("the partition is unknown")?;
     let writer = Caller::owner();
@@ -216,16 +223,14 @@ async fn append(handles: NodeHandles, group: GroupId, value: Vec<u8>) -> Result<
     };
 
     let admitted = handles.log.admit_record(&record).map_err(text)?;
-    admitted.send().await.map_err(text)?;
-    Ok(())
+    admitted.send().await.map_err(text)
 }
 
-async fn read_records(handles: NodeHandles, group: GroupId) -> Result<Vec<usize>, String> {
+async fn read_records(handles: NodeHandles, group: GroupId, from: SeekTo) -> Result<Vec<usize>, String> {
     let image = handles.image();
     let (topic, index) = image.partition_of_group(group).ok_or("the partition is unknown")?;
     let topic = Permit::node(topic.clone());
-    let search =
-        Search::new(topic, Some(index.0 as usize), StartPosition::At(SeekTo::Start), RecordFilter::default(), "");
+    let search = Search::new(topic, Some(index.0 as usize), StartPosition::At(from), RecordFilter::default(), "");
     let mut search = search.map_err(text)?;
 
     let mut writes = Vec::new();

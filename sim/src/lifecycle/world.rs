@@ -90,6 +90,8 @@ pub struct Exit {
 pub struct Write {
     pub group: GroupId,
     pub acknowledged: Option<Duration>,
+    /// The offset that the acknowledgement has named, for a write to a topic.
+    pub offset: Option<i64>,
     /// A recovery has named the write's log, and no surviving disk held the write.
     pub may_be_lost: bool,
 }
@@ -105,6 +107,10 @@ pub struct RecoveryProgress {
     /// The surviving directories of the last attempt, and the writes that they held before the recovery.
     pub stores: BTreeSet<StoreId>,
     pub held: BTreeSet<usize>,
+    /// The number of writes that had begun when the first recovery was requested, and where a reader of each topic's
+    /// partition had arrived by then.
+    pub earlier_writes: Option<usize>,
+    pub reader_positions: BTreeMap<GroupId, i64>,
 }
 
 pub struct World {

@@ -38,7 +38,7 @@ pub fn unheld(world: &mut World, survivors: &[NodeId]) -> Vec<usize> {
 
 /// The writes in the snapshot and in the log. A quarantined replica holds nothing, because the cluster must not trust
 /// its data.
-fn writes_in_replica(disk: &SimDisk, group: GroupId) -> Vec<usize> {
+pub(super) fn writes_in_replica(disk: &SimDisk, group: GroupId) -> Vec<usize> {
     if disk.durable_row(group, RowKind::Verdict).is_some() {
         return Vec::new();
     }
