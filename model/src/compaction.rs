@@ -82,6 +82,12 @@ pub fn crowded(aborted_min: usize, machine: &PartitionMachine) -> Option<Work> {
     is_enough.then_some(Work { end, clean_bytes, dirty_bytes, overdue: true })
 }
 
+/// The used offsets from the log start up to `mark`, but at least 1. `None` if the start has reached `mark`.
+fn used_offsets(machine: &PartitionMachine, mark: &Mark) -> Option<u128> {
+    let begin = machine.log_start();
+    (begin < mark.next_offset).then(|| u128::from(machine.gaps.used(begin, mark.next_offset).max(1)))
+}
+
 /// For a log that retention would delete up to `expired` if no cursor needed messages there: returns the checkpoint up
 /// to which the log can go once those messages are moved, and a low estimate of their bytes.
 pub fn held_back<'a>(
@@ -93,7 +99,7 @@ pub fn held_back<'a>(
     let end = expired.min(spared_from(machine, true));
     let mark = marks.rev().find(|mark| mark.next_offset <= end && is_stable(machine, mark))?;
     let begin = machine.log_start();
-    let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;
+    let offsets = used_offsets(machine, mark)?;
     let needed = u128::from(machine.needed_in(begin, mark.next_offset));
     let bytes = u128::from(machine.moved().bytes() + machine.in_place_bytes(Some(mark)));
     let left = (bytes * needed / offsets).min(needed * MESSAGE_BYTES);
@@ -109,7 +115,7 @@ pub fn present<'a>(machine: &PartitionMachine, marks: impl Iterator<Item = &'a M
     let newest = marks.filter(|mark| mark.next_offset <= end && is_stable(machine, mark)).last();
     let mark = newest.filter(|mark| stream.cost.since(0) > 0 && !machine.is_covered_by(mark))?;
     let begin = machine.log_start();
-    let offsets = u128::try_from(mark.next_offset - begin).ok().filter(|offsets| *offsets > 0)?;
+    let offsets = used_offsets(machine, mark)?;
 
     let in_place = machine.in_place_bytes(Some(mark)).saturating_sub(stream.cost.since(begin.max(machine.clean().end)));
     let left =

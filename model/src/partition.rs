@@ -12,6 +12,7 @@ mod history;
 mod load;
 mod mirror;
 mod moved;
+mod offset_gaps;
 mod read;
 mod reply;
 mod rows;
@@ -27,6 +28,7 @@ use epochs::Epochs;
 pub use history::History;
 use moved::MovedTable;
 pub use moved::{MovedBatch, Relocation, moved_batches};
+pub use offset_gaps::OffsetGaps;
 pub use read::{ReadPosition, Walk};
 pub use reply::{DeadReason, Reply};
 pub use rows::{
@@ -55,6 +57,7 @@ pub struct PartitionMachine {
     moved: MovedTable,
     cursors: Cursors,
     stream: StreamState,
+    pub gaps: OffsetGaps,
 }
 
 /// [`PartitionMachine::restore`] for a caller that reads the rows in steps.
@@ -168,7 +171,7 @@ impl PartitionMachine {
             Tag::CursorBatch | Tag::StreamBatch => match (header.tag, batch) {
                 (Tag::CursorBatch, Some(Decoded::Cursors(batch))) => {
                     self.state.log_bytes = self.state.log_bytes.saturating_add(payload.len() as u64);
-                    Reply::Cursors(self.cursors.run(at, self.extent(), batch, out))
+                    Reply::Cursors(self.cursors.run(at, self.extent(), &self.gaps, batch, out))
                 }
                 (Tag::StreamBatch, Some(Decoded::Stream(batch))) => self.run_stream(at, payload, batch, out),
                 _ => Reply::Dead(DeadReason::Body),
@@ -223,6 +226,7 @@ impl PartitionMachine {
             Write::Moved(row) => self.moved.insert(row),
             Write::MovedGone(from) => self.moved.remove(from),
             Write::Clean(clean) => self.moved.clean = clean,
+            Write::OffsetGaps(gaps) => self.gaps = gaps,
             Write::OpenTransaction(_)
             | Write::EndedTransaction { .. }
             | Write::TransactionGone(_)

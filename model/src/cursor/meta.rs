@@ -32,7 +32,7 @@ const WITH_RESEND_KEYS: u16 = 4;
 const PLACED: u16 = 5;
 /// The version whose metadata may concern every record of a batch.
 const WITH_WHOLE_BATCHES: u16 = 6;
-/// The version of an offset gap, whose control batches span more offsets than they have records.
+/// The version of an offset gap, whose control batch spans more offsets than it has records.
 const GAP: u16 = 7;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
@@ -348,10 +348,10 @@ impl Payload {
         Self::encode_version(Tag::Append, PLACED, Flags::default(), leader_ts, batches)
     }
 
-    /// An entry that skips the offsets that the control batches in `markers` span. It has no time, so that all
+    /// An entry that skips the offsets that the control batch `marker` spans. It has no time, so that all
     /// machines of a restore write the same entry. Needs level 8.
-    pub fn offset_gap(markers: Vec<Bytes>) -> Self {
-        Self::encode_version(Tag::Append, GAP, Flags::default(), 0, markers)
+    pub fn offset_gap(marker: Bytes) -> Self {
+        Self::encode_version(Tag::Append, GAP, Flags::default(), 0, vec![marker])
     }
 
     /// Decodes an append entry, given its own header; `None` if the entry is malformed or of another tag or version.

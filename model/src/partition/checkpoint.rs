@@ -77,6 +77,7 @@ impl PartitionMachine {
             rows.extend(self.producers.iter().cloned().map(Write::Producer));
         }
         rows.extend(self.transactions.latest_rows());
+        rows.extend(gaps_row(self));
         if !planted::is(Bug::CheckpointForgetsMoves) {
             rows.extend(self.moved.clean_row(None));
         }
@@ -107,10 +108,15 @@ impl PartitionMachine {
         rows.extend(self.entries.dead().iter().copied().map(Write::Dead));
         rows.extend(self.producers.iter().cloned().map(Write::Producer));
         rows.extend(self.transactions.latest_rows().chain(self.transactions.aborted_rows()));
+        rows.extend(gaps_row(self));
         rows.extend(self.moved.rows().copied().map(Write::Moved));
         rows.extend(self.moved.clean_row(self.moved.clean.missing));
         rows.extend(self.cursors.rows());
         rows.extend(self.stream.rows().map(Write::Stream));
         rows
     }
+}
+
+fn gaps_row(log: &PartitionMachine) -> Option<Write> {
+    (!log.gaps.is_empty()).then(|| Write::OffsetGaps(log.gaps.clone()))
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Out, PartitionMachine, Write};
+use super::{OffsetGaps, Out, PartitionMachine, Write};
 use crate::append::AppendError;
 use crate::apply::At;
 use crate::cursor::ackset::{
@@ -165,9 +165,27 @@ impl Cursors {
         }
     }
 
-    /// Applies the commands of an entry in order.
-    pub(super) fn run(&mut self, at: At, extent: Extent, batch: Batch, out: &mut Out) -> Vec<Outcome> {
-        batch.0.into_iter().map(|command| self.command(at, extent, command, out)).collect()
+    /// Applies the commands of an entry in order. A new cursor or a seek never makes messages of the log's `gaps`.
+    pub(super) fn run(
+        &mut self,
+        at: At,
+        extent: Extent,
+        gaps: &OffsetGaps,
+        batch: Batch,
+        out: &mut Out,
+    ) -> Vec<Outcome> {
+        let mut outcomes = Vec::with_capacity(batch.0.len());
+        for command in batch.0 {
+            let may_unsettle = matches!(
+                command,
+                CursorCommand::Open { .. } | CursorCommand::Run { command: Command::Seek { .. }, .. }
+            );
+            outcomes.push(self.command(at, extent, command, out));
+            if may_unsettle && !gaps.is_empty() {
+                self.settle_gaps(at, gaps.ranges(), out);
+            }
+        }
+        outcomes
     }
 
     fn command(&mut self, at: At, extent: Extent, command: CursorCommand, out: &mut Out) -> Outcome {

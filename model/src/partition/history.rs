@@ -33,7 +33,7 @@ impl PartitionMachine {
                 continue;
             }
 
-            let offsets = start.abs_diff(end);
+            let offsets = self.gaps.used(start, end).max(1);
             let settled = match self.needed_in(start, end) {
                 // Most offsets of a moved range have no record, and its records were moved because they are needed.
                 1.. if end <= self.clean().end => 0,

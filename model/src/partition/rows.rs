@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::offset_gaps::OffsetGaps;
 use crate::apply::Effect;
 use crate::cursor::{Once, ackset};
 use crate::delta_deque::Columns;
@@ -74,6 +75,8 @@ pub enum Write {
     AbortedGone(i64),
     /// The offset after the newest marker. One row; none if the log never had a marker.
     MarkersEnd(i64),
+    /// One row; none if the log never skipped offsets. Needs level 8.
+    OffsetGaps(OffsetGaps),
 }
 
 /// Which table of a partition a [`Write`] belongs to.
@@ -87,7 +90,7 @@ pub enum WriteKind {
     Epoch,
     /// Keyed by Raft index and ordinal.
     Dead,
-    /// Keyed by producer id. The rows of transactions share the table, with keys of other lengths.
+    /// Keyed by producer id. The rows of transactions and offset gaps share the table, with keys of other lengths.
     Producer,
     /// Keyed by the first offset.
     Moved,
@@ -143,6 +146,7 @@ impl Write {
                 (WriteKind::Producer, [&marker_offset.to_be_bytes()[..], &[1][..]].concat())
             }
             Write::MarkersEnd(_) => (WriteKind::Producer, vec![0]),
+            Write::OffsetGaps(_) => (WriteKind::Producer, vec![1]),
         }
     }
 

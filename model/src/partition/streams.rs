@@ -22,7 +22,7 @@ impl PartitionMachine {
     pub fn reader_view(&self, reader: &Reader, delivered: Delivered) -> NamedCursorView {
         let mut view = self.stream.reader_view(reader, delivered, self.stable_extent());
         let from = self.transactions.markers_end().max(self.stream.ledger.head().purged_below);
-        view.progress.lost = view.progress.lost.min((self.state.log_start - from).max(0) as u64);
+        view.progress.lost = view.progress.lost.min(self.gaps.used(from.max(delivered.next), self.state.log_start));
         view
     }
 

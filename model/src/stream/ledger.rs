@@ -378,6 +378,15 @@ pub(crate) fn count_deletion(stream: &mut StreamState, from: i64, to: i64, cause
     }
 }
 
+/// Keeps the offsets of `span`, which the log is about to skip, out of the received messages.
+pub(super) fn exclude(stream: &mut StreamState, span: Extent) {
+    let StreamState { ledger, cursors, gone, .. } = stream;
+    for (&number, cursor) in &cursors.open {
+        let waiting = ledger.waiting(number, cursor, gone, span);
+        ledger.edit(number, cursor, |account| account.received_base = account.received_base.wrapping_sub(waiting));
+    }
+}
+
 fn count_span(stream: &mut StreamState, span: Extent, cause: Cause) {
     let StreamState { ledger, cursors, gone, .. } = stream;
     if span.start == span.next {

@@ -75,11 +75,13 @@ pub(crate) fn note_gap(stream: &mut StreamState, from: i64, to: i64) {
     stream.gone.insert(from, to);
 }
 
-/// Keeps `count` skipped offsets out of the number of records that were ever added to the stream.
-pub(crate) fn exclude_from_added(stream: &mut StreamState, count: i64) {
+/// Like [`note_gap`], for offsets that count neither as added nor as received by a cursor.
+pub(crate) fn skip_offsets(stream: &mut StreamState, from: i64, to: i64) {
     if let Some(head) = stream.ids.head() {
-        stream.ids.set_head(Head { added_before: head.added_before.saturating_sub(count), ..head });
+        stream.ids.set_head(Head { added_before: head.added_before.saturating_sub(to - from), ..head });
     }
+    ledger::exclude(stream, Extent { start: from, next: to });
+    stream.gone.insert(from, to);
 }
 
 /// Removes the records of `from..to` that lie in the log.

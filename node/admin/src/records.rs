@@ -216,7 +216,7 @@ fn position(handles: &NodeHandles, text: Option<&str>, default: SeekTo) -> Resul
 
 impl From<LogState> for LeaderReport {
     fn from(state: LogState) -> Self {
-        let LogState { log: _, start, end, offset, bytes, term, committed, asleep, replicas } = state;
+        let LogState { start, end, offset, bytes, term, committed, asleep, replicas, .. } = state;
         Self { start, end, offset, bytes, term, committed, asleep, replicas }
     }
 }

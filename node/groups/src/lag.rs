@@ -7,9 +7,10 @@ use futures::future::join_all;
 use model::assign::TopicPartition;
 use model::controller::internal::CONSUMER_OFFSETS;
 use model::coordinator::{Group, Kind};
+use model::partition::OffsetGaps;
 use model::{GroupId, NodeId};
 use node_cluster::Gathered;
-use node_cluster::log::{Log, bounds};
+use node_cluster::log::{Log, bounds, offset_gap};
 use node_peer::rpc::reports::OffsetLookup;
 use node_peer::rpc::requests::{self, Places};
 use parking_lot::Mutex;
@@ -56,6 +57,8 @@ struct Report {
     rows: Vec<Row>,
     /// Whether the start of a log has passed the group's committed offset.
     is_overtaken: bool,
+    /// For each row, the offsets that its log has skipped.
+    skipped: Vec<i64>,
 }
 
 /// The groups that one node coordinates.
@@ -157,11 +160,16 @@ impl LagMeter {
     }
 
     /// The groups that this node coordinates, with lags in records only. No leader reads its log for that, so
-    /// markers and aborted records count.
+    /// markers and aborted records count. The ends omit offset gaps, so that they grow only by what is written.
     #[doc(hidden)]
     pub async fn record_lags_here(&self) -> Vec<ConsumerGroup> {
         let mut groups = self.reports_here();
         self.look_up(&mut groups, |_| Some(i64::MAX)).await;
+        for Report { group, skipped, .. } in &mut groups {
+            for (row, skipped) in group.partitions.iter_mut().zip(skipped) {
+                row.end = row.end.map(|end| end - *skipped);
+            }
+        }
         groups.into_iter().map(|report| report.group).collect()
     }
 
@@ -307,7 +315,7 @@ impl LagMeter {
             lag: 0,
             partitions,
         };
-        Report { group, rows, is_overtaken: false }
+        Report { group, skipped: vec![0; rows.len()], rows, is_overtaken: false }
     }
 
     /// Queries the partitions' leaders and fills in the ends and lags.
@@ -319,14 +327,12 @@ impl LagMeter {
         }
         let peer_requests =
             by_leader.iter().flat_map(|(leader, all)| all.chunks(PLACES_MAX).map(|some| (*leader, some)));
-        let asked = peer_requests.map(async |(leader, some)| {
-            let offsets = some.iter().map(|one| (one.log, one.offset)).collect();
-            some.iter().zip(self.log.call_node(leader, Places { offsets }).await.unwrap_or_default())
-        });
+        let asked = peer_requests.map(async |(leader, some)| some.iter().zip(self.ask(leader, some).await));
         let now_ms = self.log.clock.wall_ms();
         for (Wanted { row: (group, row), offset, counted, .. }, place) in join_all(asked).await.into_iter().flatten() {
-            let Some(place) = place else { continue };
-            let Report { group, is_overtaken, .. } = &mut groups[*group];
+            let Some((place, gaps)) = place else { continue };
+            let Report { group, is_overtaken, skipped, .. } = &mut groups[*group];
+            skipped[*row] = gaps.skipped(0, place.end);
             let row = &mut group.partitions[*row];
             row.end = Some(place.end);
             *is_overtaken |= row.committed.is_some_and(|committed| (0..place.log_start).contains(&committed));
@@ -335,12 +341,27 @@ impl LagMeter {
             let committed = row.committed.unwrap_or(0);
             // A consumer need not commit beyond its last record, so markers and aborted records after it are no lag.
             let has_no_record = *offset < place.end && place.timestamp_ms.is_none();
-            let beyond = (place.end - committed.max(place.log_start)).max(0);
+            let beyond = gaps.used(committed.max(place.log_start), place.end).cast_signed();
             let lag = if has_no_record { 0 } else { counted.unwrap_or(beyond) };
             let waits_ms = place.timestamp_ms.filter(|_| lag > 0).map_or(0, |timestamp| (now_ms - timestamp).max(0));
             (row.lag, row.lag_seconds) = (Some(lag), Some(waits_ms as f64 / 1_000.0));
             group.lag += lag;
         }
+    }
+
+    /// What `leader` knows about each of `wanted`, in the same order. Empty if it does not respond.
+    async fn ask(&self, leader: NodeId, wanted: &[Wanted]) -> Vec<Option<(OffsetLookup, OffsetGaps)>> {
+        let offsets = wanted.iter().map(|one| (one.log, one.offset)).collect();
+        let places = self.log.call_node(leader, Places { offsets }).await.unwrap_or_default();
+
+        let mut ends = BTreeMap::new();
+        for (one, place) in wanted.iter().zip(&places) {
+            ends.extend(place.map(|place| (one.log, place.end)));
+        }
+        let Ok(gaps) = offset_gap::of_logs(&self.log, leader, ends).await else { return Vec::new() };
+
+        let gaps_of = |one: &Wanted| gaps.get(&one.log).cloned().unwrap_or_default();
+        wanted.iter().zip(places).map(|(one, place)| Some((place?, gaps_of(one)))).collect()
     }
 
     /// Looks up these offsets in the partitions that this node leads.

@@ -4,7 +4,7 @@ use std::future::ready;
 
 use futures::FutureExt;
 use model::GroupId;
-use node_cluster::log::{Log, raw_scan_here};
+use node_cluster::log::{Log, offset_gap, raw_scan_here};
 use node_cluster::{ClientScope, Cluster};
 use node_delivery::digest;
 use node_groups::{Groups, add_transaction_handlers};
@@ -87,6 +87,7 @@ fn add_cluster_handlers(cluster: &Cluster, handlers: &mut Handlers) {
 
 fn add_log_handlers(log: &Log, handlers: &mut Handlers) {
     handlers.on(log, |log, Logs { logs, position }| async move { Ok(log.states_here(logs, position).await) });
+    handlers.on(log, |log, LogGaps { logs }| async move { Ok(offset_gap::of_local_logs(&log, logs)) });
     handlers.on(log, |log, LabelledScan { scan }| async move { log.scan_here(scan).await });
     handlers.on(log, |log, RawScan { scan }| async move { raw_scan_here(&log, scan).await });
     handlers.on(log, |log, Trim { queue, before }| async move { log.trim_here(queue, before).await });

@@ -3,7 +3,9 @@
 use model::cursor::Once;
 use model::cursor::ackset::{self, Block, Chunk, Dead, DeadLetter, Key, Reason, Value};
 use model::machine::{DeadBatch, Write};
-use model::partition::{AbortedTransaction, Checkpoint, Clean, Epoch, Moved, OpenTransaction, Sparse, State};
+use model::partition::{
+    AbortedTransaction, Checkpoint, Clean, Epoch, Moved, OffsetGaps, OpenTransaction, Sparse, State,
+};
 use model::producer::{Producer, ProducerBatch};
 use model::stream;
 use model::transaction::{Begin, ProducerEpoch};
@@ -63,6 +65,8 @@ fn rows() {
         let dead = DeadBatch { index: 300, ordinal: 2 };
         let moved = Moved { from: 300, to: 600, index: 70_000, max_timestamp: -1, bytes: 1 << 20 };
         let done = Value::Chunk(Chunk::Runs(vec![(0, 300)]));
+        let mut gaps = OffsetGaps::default();
+        gaps.push(300, 70_000);
         variants!(golden, Write {
             State: Write::State(state()), Write::State(State::default());
             Sparse: Write::Sparse(sparse());
@@ -89,6 +93,7 @@ fn rows() {
             Aborted: Write::Aborted(AbortedTransaction { producer_id: 5_000, first_offset: 300, marker_offset: 600 });
             AbortedGone: Write::AbortedGone(600);
             MarkersEnd: Write::MarkersEnd(601);
+            OffsetGaps: Write::OffsetGaps(gaps);
         });
         pin(
             golden,

@@ -9,6 +9,7 @@ mod coordinator;
 mod cursors;
 mod deadlines;
 mod mirrors;
+mod offset_gaps;
 mod replay;
 mod transactions;
 mod upgraded;
@@ -83,6 +84,8 @@ const LOGS: &[(&str, Script)] = &[
     ("6/log-ledger-late-start", upgraded::late_ledger),
     ("7/log-delivered", appends::delivered),
     ("8/log-uncertain-time", transactions::uncertain_time),
+    ("8/log-gap-in-queue", offset_gaps::queue),
+    ("8/log-gap-in-stream", offset_gaps::stream),
 ];
 
 /// The scripts of older levels, replayed in an upgraded log with a ledger, whose rows count what each command does.

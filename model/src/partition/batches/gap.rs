@@ -1,7 +1,6 @@
 //! Applies an offset gap: the entry with which a log that may have lost its end skips the offsets that clients may
-//! still hold (ADR 066). The gap consists of control batches, which move the position of a Kafka consumer to its end.
-//! Invariants: no offset of the gap is a message of any cursor. Either all batches of the entry are live, or all are
-//! dead.
+//! still hold (ADR 066). The entry holds one control batch that spans the gap, so that scans reach the end of the log.
+//! Invariant: no offset of the gap is a message of any cursor.
 
 use bytes::Bytes;
 
@@ -27,33 +26,33 @@ pub(super) fn skip(log: &mut PartitionMachine, at: At, payload: &Payload, out: &
         return Reply::None;
     };
     log.entries.add_entry(at.index, start, &log.state, out);
-    stream::mirror::exclude_from_added(&mut log.stream, to - from);
+    log.gaps.push(from, to);
+    out.writes.push(Write::OffsetGaps(log.gaps.clone()));
 
-    if !log.stream.ids.has_head() {
+    let is_stream = log.stream.ids.has_head();
+    if is_stream {
+        stream::mirror::skip_offsets(&mut log.stream, from, to);
+    } else {
         // The log start passes removed offsets, and a Kafka consumer below the start would reset. The first offset
         // therefore counts as a transaction marker, which stays until retention deletes the gap itself.
         log.transactions.write(Write::MarkersEnd(from + 1), out);
-        stream::mirror::note_gap(&mut log.stream, from + 1, to);
-    } else if log.log_start() < from {
-        stream::mirror::note_gap(&mut log.stream, from, to);
-    } else {
-        follow_start(log, at, to, out);
+        stream::mirror::skip_offsets(&mut log.stream, from + 1, to);
     }
 
     log.state.next_offset = to;
     log.cursors.publish(at, to, &[], out);
     log.cursors.settle_gaps(at, &[(from, to)], out);
+    if is_stream && log.log_start() == from {
+        follow_start(log, at, to, out);
+    }
     Reply::None
 }
 
-/// The offset after `markers`, if they begin at `from`. `None` unless they are control batches.
-fn end_of(from: i64, markers: &[Bytes]) -> Option<i64> {
-    let mut end = from;
-    for marker in markers {
-        let facts = BatchFacts::read_thinned(marker).ok().filter(BatchFacts::is_control)?;
-        end = end.saturating_add(facts.offset_count());
-    }
-    (from < end && end <= OFFSET_MAX).then_some(end)
+/// The offset after the gap, if the gap begins at `from`. `None` unless `body` is one control batch.
+fn end_of(from: i64, body: &[Bytes]) -> Option<i64> {
+    let [marker] = body else { return None };
+    let facts = BatchFacts::read_thinned(marker).ok().filter(BatchFacts::is_control)?;
+    from.checked_add(facts.offset_count()).filter(|end| *end <= OFFSET_MAX)
 }
 
 /// False for a log that a migration or a restore fills. Such a log gets the same records at the same offsets again.

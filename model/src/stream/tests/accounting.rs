@@ -9,7 +9,7 @@ use crate::record::keyed_batch;
 
 const SUBJECTS: [&str; 3] = ["order.1", "click", "refund.1"];
 
-fn counted(limits: StreamLimits) -> Log {
+pub(super) fn counted(limits: StreamLimits) -> Log {
     let mut log = Log::with(limits);
     log.run(Command::Upgrade).unwrap();
     log.run(Command::Ledger(LedgerCommand::Start)).unwrap();
@@ -27,7 +27,7 @@ fn publish(log: &mut Log, subjects: &[&str]) {
     log.append_batch(batch, MessageMeta::default());
 }
 
-fn counts(log: &Log, which: CursorRef) -> MessageCounts {
+pub(super) fn counts(log: &Log, which: CursorRef) -> MessageCounts {
     let counts = MessageCounts::of(log.machine.stream(), which, log.machine.extent()).unwrap();
     assert!(counts.adds_up(), "{which:?}: {counts:?}");
     counts

@@ -1,5 +1,6 @@
 //! The offset gap with which a topic, a queue or a stream continues after a recovery.
 
+use super::accounting::{counted, counts};
 use super::leases::leased;
 use super::*;
 use crate::mirror::MirrorChange;
@@ -7,14 +8,10 @@ use crate::record::{BatchFacts, BatchKind, CONTROL_BIT, thinned_batch};
 
 const GAP: i64 = 100_000;
 
-fn marker(offsets: i64) -> Bytes {
-    let facts = BatchFacts { attributes: CONTROL_BIT, last_offset_delta: offsets as i32 - 1, ..sample_facts(1, 0) };
-    thinned_batch(&facts, 0, 0, 0)
-}
-
 /// Applies a gap, and returns the base offsets of the batches that a reader finds in it.
 fn skip(log: &mut Log) -> Vec<i64> {
-    let payload = Payload::offset_gap(vec![marker(GAP - 1), marker(1)]);
+    let facts = BatchFacts { attributes: CONTROL_BIT, last_offset_delta: GAP as i32 - 1, ..sample_facts(1, 0) };
+    let payload = Payload::offset_gap(thinned_batch(&facts, 0, 0, 0));
     let from = log.machine.next_offset();
     assert_eq!(log.apply(|machine, at, out| machine.apply(at, &payload, out)), partition::Reply::None);
     log.assert_restores();
@@ -32,7 +29,7 @@ fn a_receipt_for_a_lost_message_settles_no_new_one() {
         let mut log = Log::stream();
         let workers = log.open("workers", leased(None)).unwrap();
         (0..kept).for_each(|_| log.append(1));
-        assert_eq!(skip(&mut log), [kept, kept + GAP - 1]);
+        assert_eq!(skip(&mut log), [kept]);
         log.append(1);
 
         let view = log.machine.stream().view(log.machine.extent());
@@ -60,16 +57,57 @@ fn a_topic_keeps_its_recovered_end_readable_when_its_records_expire() {
 }
 
 #[test]
-fn a_queue_has_no_message_in_the_gap() {
-    let mut log = Log::default();
-    let open = cursor::Batch(vec![CursorCommand::Open { cursor: 0, config: ackset::Config::default() }]);
-    let payload = Payload::command(Tag::CursorBatch, 0, Bytes::new());
-    log.apply(|machine, at, out| machine.apply_decoded(at, &payload, Some(open), out));
-    log.append(2);
-    skip(&mut log);
-    log.append(1);
+fn a_named_cursor_neither_receives_nor_loses_the_gap() {
+    for kept in [0, 2] {
+        let mut log = counted(StreamLimits::default());
+        let workers = log.open("workers", leased(None)).unwrap();
+        (0..kept).for_each(|_| log.append(1));
+        skip(&mut log);
+        log.append(1);
 
-    assert_eq!(log.machine.needed_in(0, log.machine.next_offset()), 3);
+        let after = counts(&log, workers);
+        assert_eq!((after.received, after.waiting, after.removed, after.lost), (kept + 1, kept + 1, 0, 0));
+    }
+}
+
+fn run_in_queue(log: &mut Log, command: CursorCommand) {
+    let payload = Payload::command(Tag::CursorBatch, 0, Bytes::new());
+    log.apply(|machine, at, out| machine.apply_decoded(at, &payload, Some(cursor::Batch(vec![command])), out));
+}
+
+#[test]
+fn a_queue_has_no_message_in_the_gap_even_after_a_seek() {
+    let open = || CursorCommand::Open { cursor: 0, config: ackset::Config::default() };
+    for is_declared_later in [false, true] {
+        let mut log = Log::default();
+        if !is_declared_later {
+            run_in_queue(&mut log, open());
+        }
+        log.append(2);
+        skip(&mut log);
+        log.append(1);
+        if is_declared_later {
+            run_in_queue(&mut log, open());
+        }
+        assert_eq!(log.machine.needed_in(0, GAP + 3), 3);
+
+        for (to, ready) in [(GAP + 3, 0), (GAP / 2, 1), (0, 3)] {
+            run_in_queue(&mut log, CursorCommand::Run { cursor: 0, command: ackset::Command::Seek { to } });
+            assert_eq!(log.machine.needed_in(0, GAP + 3), ready, "after a seek to {to}");
+        }
+        log.assert_restores();
+    }
+}
+
+#[test]
+fn a_checkpoint_lists_a_gap_that_the_log_start_has_passed() {
+    let mut log = Log::stream();
+    skip(&mut log);
+
+    let checkpoint = log.machine.checkpoint(log.now, &mut Out::default());
+    let copy = PartitionMachine::from_checkpoint(checkpoint, u64::MAX).unwrap();
+    assert_eq!(copy.log_start(), GAP);
+    assert_eq!(copy.gaps.ranges(), [(0, GAP)]);
 }
 
 #[test]

@@ -100,7 +100,7 @@ impl Log {
     ) -> Result<Span, PeerCallError> {
         let state = state.ok_or(PeerCallError::NoLeader)?;
         let offset = offset.clamp(state.start, state.end);
-        let mean_bytes = state.bytes / (state.end - state.start).max(1).unsigned_abs();
+        let mean_bytes = state.bytes / state.records().max(1);
         let count = (SCAN_BYTES / mean_bytes.max(1) as usize).max(4).min(count);
         if towards == BrowseDirection::Newer {
             return self.first_of(state.log, offset..state.end, count, until).await;

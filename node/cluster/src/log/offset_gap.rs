@@ -1,17 +1,25 @@
-//! Builds the entries with which a log skips offsets after a recovery or a restore (ADR 066).
+//! Builds the entries with which a log skips offsets after a recovery or a restore (ADR 066), and asks leaders for the
+//! gaps of their logs.
 //!
 //! Clients of every protocol name a message by its offset, and may hold offsets that the log has lost. A log that never
 //! assigns those offsets again cannot mistake a new message for a lost one. Nothing that survives says how many offsets
 //! are lost, and a replica needs a byte of memory for 1,000 skipped offsets, so the gap grows with the log.
 //! Invariant: equal inputs give equal entries.
+use std::collections::BTreeMap;
+
 use model::command::{Payload, Tag};
 use model::controller::topology::LogOperation;
 use model::controller::{Image, Topic, recovery};
 use model::level::Level;
-use model::partition::NO_TIMESTAMP;
+use model::partition::OffsetGaps;
 use model::planted::{self, Bug};
 use model::stream::{Batch, Command};
+use model::{GroupId, NodeId};
+use node_peer::rpc::requests::LogGaps;
 use wire::kafka::batch::Marker;
+
+use super::Log;
+use crate::PeerCallError;
 
 /// The gap of a small log.
 const OFFSETS_MIN: u64 = 1 << 24;
@@ -36,11 +44,34 @@ pub fn entries(image: &Image, topic: &Topic, records: Option<u64>) -> Vec<Payloa
         entries.push(Payload::command(Tag::StreamBatch, 0, storage::codec::encode(&Batch(vec![Command::Begin]))));
     }
 
-    // A consumer commits the offset after the last record that it has seen, so the last offset has its own marker.
-    let between_markers = size(records, recovery::installations(image)) - 2;
+    let after_marker = size(records, recovery::installations(image)) - 1;
+    entries.push(Payload::offset_gap(Marker::before_gap(after_marker as i32)));
     entries
-        .push(Payload::offset_gap(vec![Marker::before_gap(between_markers as i32), Marker::GAP.build(NO_TIMESTAMP)]));
-    entries
+}
+
+/// Asks `leader` for the gaps of the logs that end at the given offsets. A log that is too short for a gap needs no
+/// request, and is missing in the result.
+///
+/// # Errors
+/// The leader does not respond.
+pub async fn of_logs(
+    log: &Log,
+    leader: NodeId,
+    ends: BTreeMap<GroupId, i64>,
+) -> Result<BTreeMap<GroupId, OffsetGaps>, PeerCallError> {
+    let logs: Vec<GroupId> =
+        ends.into_iter().filter(|(_, end)| end.unsigned_abs() >= OFFSETS_MIN).map(|(group, _)| group).collect();
+    if logs.is_empty() || !log.image().settings.has(Level::V8) {
+        return Ok(BTreeMap::new());
+    }
+    let gaps = Box::pin(log.call_node(leader, LogGaps { logs })).await?;
+    Ok(gaps.into_iter().collect())
+}
+
+/// Serves [`LogGaps`].
+pub fn of_local_logs(log: &Log, groups: Vec<GroupId>) -> Vec<(GroupId, OffsetGaps)> {
+    let gaps_of = |group: GroupId| log.router.local(group)?.raft().partition(|machine| (group, machine.gaps.clone()));
+    groups.into_iter().filter_map(gaps_of).collect()
 }
 
 /// Each recovery skips more than the one before it, because its source may lack the earlier gap.

@@ -2,7 +2,7 @@
 //! Never returns what is not committed and applied. Decodes a batch only to leave out a stream's removed records.
 use bytes::{Bytes, BytesMut};
 use model::planted::{self, Bug};
-use model::record::LiveBatch;
+use model::record::{BatchKind, LiveBatch};
 use node_base::router::LocalPartition;
 use tokio::time::Instant;
 
@@ -98,6 +98,8 @@ impl Log {
         }
         if hides_removed {
             selected = hide_removed(local, request, from, selected)?;
+        } else if selected.batches.iter().any(|batch| batch.kind == BatchKind::Marker) {
+            hide_offset_gaps(local, request.offset, &mut selected.batches);
         }
         local.traffic().fetched_batches.inc_by(selected.batches.len() as u64);
         local.traffic().fetched_bytes.inc_by(bytes_of(&selected.batches) as u64);
@@ -121,6 +123,16 @@ fn hide_removed(local: &LocalPartition, request: &ReadRequest, from: i64, read: 
         }
     }
     Ok(Selected { batches, skipped_bytes: read.skipped_bytes, is_full: read.is_full || end != read_end })
+}
+
+/// Leaves out the stored batches of offset gaps, whose control records kafka-go would pass to the application. If no
+/// batch is left, adds one that moves the reader from `offset` past the gaps.
+fn hide_offset_gaps(local: &LocalPartition, offset: i64, batches: &mut Vec<LiveBatch>) {
+    let Some(end) = batches.last().map(|last| last.next_offset) else { return };
+    local.raft().partition(|machine| batches.retain(|batch| !machine.gaps.contains(batch.base_offset)));
+    if batches.is_empty() {
+        batches.push(gap_batch(local, offset, end));
+    }
 }
 
 /// Reads from a leader or a follower. `bounds` must contain the requested offset.

@@ -254,7 +254,7 @@ fn place(local: &LocalPartition, offset: i64) -> Result<ReadPosition, Error> {
 
 /// The bytes of the log for each of its offsets, rounded up.
 fn mean_record_bytes(machine: &PartitionMachine) -> u64 {
-    machine.size_bytes().div_ceil(machine.next_offset().abs_diff(machine.log_start()).max(1))
+    machine.size_bytes().div_ceil(machine.gaps.used(machine.log_start(), machine.next_offset()).max(1))
 }
 
 fn nowhere(local: &LocalPartition, offset: i64) -> Error {

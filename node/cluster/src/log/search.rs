@@ -142,7 +142,8 @@ impl Search {
             (Some(offset), _) => SeekTo::Offset(offset),
             (None, StartPosition::At(position)) => position,
             (None, StartPosition::Last(last)) => {
-                SeekTo::Offset(log.state(group, StartPosition::At(SeekTo::End)).await?.end - i64::from(last))
+                let state = log.state(group, StartPosition::At(SeekTo::End)).await?;
+                SeekTo::Offset(state.gaps.back_from(state.end, i64::from(last)))
             }
         };
         Ok(Scan { log: group, from, filter: self.filter.clone(), count, in_detail: false })

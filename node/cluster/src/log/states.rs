@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use model::partition::OffsetGaps;
 use model::{GroupId, NodeId, ReplicaId};
 use node_base::config::units::{SeekTo, StartPosition};
 use node_base::router::LocalPartition;
@@ -13,7 +14,7 @@ use node_peer::rpc::requests::Logs;
 use node_peer::rpc::tools::{LogState, ReplicaState};
 
 use super::read::bounds;
-use super::{Isolation, Log};
+use super::{Isolation, Log, offset_gap};
 use crate::{Error, PeerCallError};
 
 /// Logs in one request, far below what a request may hold.
@@ -53,16 +54,21 @@ impl Log {
         logs: Vec<GroupId>,
         position: StartPosition,
     ) -> Result<Vec<LogState>, PeerCallError> {
-        match position {
-            StartPosition::At(position) => self.call_node(leader, Logs { logs, position }).await,
-            StartPosition::Last(count) => {
-                let mut states = self.call_node(leader, Logs { logs, position: SeekTo::End }).await?;
-                for state in &mut states {
-                    state.offset = (state.offset - i64::from(count)).max(state.start);
-                }
-                Ok(states)
+        let asked = match position {
+            StartPosition::At(position) => position,
+            StartPosition::Last(_) => SeekTo::End,
+        };
+        let mut states = self.call_node(leader, Logs { logs, position: asked }).await?;
+        let ends = states.iter().map(|state| (state.log, state.end)).collect();
+        let mut gaps = offset_gap::of_logs(self, leader, ends).await?;
+
+        for state in &mut states {
+            state.gaps = gaps.remove(&state.log).unwrap_or_default();
+            if let StartPosition::Last(count) = position {
+                state.offset = state.gaps.back_from(state.offset, i64::from(count)).max(state.start);
             }
         }
+        Ok(states)
     }
 
     /// The states of those of `logs` that this node leads.
@@ -136,6 +142,7 @@ impl Log {
             committed: metrics.committed.unwrap_or(0),
             asleep: raft.is_asleep(),
             replicas: status.voters.iter().chain(&status.learners).map(replica).collect(),
+            gaps: OffsetGaps::default(),
         }
     }
 }

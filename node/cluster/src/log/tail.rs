@@ -70,9 +70,9 @@ impl Log {
     }
 
     async fn newest_of(&self, state: &LogState, seen: &mut i64, until: Instant) -> Vec<LabelledRecord> {
-        let mean_bytes = state.bytes / (state.end - state.start).max(1).unsigned_abs();
+        let mean_bytes = state.bytes / state.records().max(1);
         let count = (SCAN_BYTES / mean_bytes.max(1) as usize).clamp(SCANS_MAX, RECORDS_MAX);
-        *seen = (state.end - count as i64).max(*seen);
+        *seen = state.gaps.back_from(state.end, count as i64).max(*seen);
 
         let mut records = Vec::new();
         for _ in 0..SCANS_MAX {

@@ -143,7 +143,7 @@ async fn seek(request: &Request) -> Result<Step> {
             p { "Moves the cursor to offset " (log.offset) ". Earlier messages will not be delivered." }
             @if skipped > 0 { p { "Skips " (counted(skipped, "ready message")) "." } }
             p {
-                "Up to " (counted(log.end.abs_diff(log.offset), "message"))
+                "Up to " (counted(log.gaps.used(log.offset, log.end), "message"))
                 " can be delivered from there, including messages that were already acknowledged."
             }
         }));

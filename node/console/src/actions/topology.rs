@@ -10,6 +10,7 @@ use model::controller::{NewTopic, TopologyCommand};
 use model::exchange::Binding;
 use node_base::config::units::{SeekTo, StartPosition, kafka_setting};
 use node_cluster::access::{Configure, Delete, Run};
+use node_cluster::log::LogState;
 use node_cluster::{RAISE_REPLICAS, random_topic_id};
 use node_queues::{ArgumentsOf, BindingReport, DestinationKind, ExchangeDeclaration, QueueDeclaration, Values};
 use node_services::rule_check::Rule;
@@ -132,7 +133,7 @@ async fn delete_topic(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         let logs = topic.partitions.iter().map(|placed| placed.group).collect();
         let states = request.handles.log.states(logs, StartPosition::At(SeekTo::End)).await;
-        let offsets = states.values().map(|state| state.end.abs_diff(state.start)).sum();
+        let offsets = states.values().map(LogState::records).sum();
         return Ok(Step::Warning(html! {
             p { "Deletes " (counted(topic.partitions.len() as u64, "partition")) " and all records permanently." }
             @if states.len() == topic.partitions.len() { p { "The topic has up to " (counted(offsets, "record")) "." } }

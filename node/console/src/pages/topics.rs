@@ -71,7 +71,7 @@ pub async fn list(request: &Request) -> Result<Page> {
                 (numbers(&[
                     count(topic.partitions.len()),
                     known(replication(topic).map(count)),
-                    known(sum(topic, &states, offsets).map(count)),
+                    known(sum(topic, &states, LogState::records).map(count)),
                     known(sum(topic, &states, |state| state.bytes).map(bytes)),
                 ]))
             }
@@ -90,17 +90,13 @@ fn keys(image: &Image, topic: &Topic, states: &States) -> [Key; 6] {
         Key::Unknown,
         Key::number(topic.partitions.len()),
         Key::known(replication(topic)),
-        Key::known(sum(topic, states, offsets)),
+        Key::known(sum(topic, states, LogState::records)),
         Key::known(sum(topic, states, |state| state.bytes)),
     ]
 }
 
 fn replication(topic: &Topic) -> Option<usize> {
     topic.partitions.first().map(|placed| placed.wanted().count())
-}
-
-fn offsets(state: &LogState) -> u64 {
-    state.end.abs_diff(state.start)
 }
 
 /// `None` unless all leaders have answered.

@@ -237,7 +237,8 @@ impl DeliveryReports {
             machine.transactions().markers_end().max(machine.stream().ledger.head().purged_below)..machine.log_start()
         });
         let expired = expired.filter(|offsets| !offsets.is_empty());
-        LogLosses { expired: expired.unwrap_or_default(), discarded }
+        let gaps = local.raft().partition(|machine| machine.gaps.clone()).unwrap_or_default();
+        LogLosses { expired: expired.unwrap_or_default(), discarded, gaps }
     }
 
     fn deliveries(&self, local: &LocalPartition, view: &NamedCursorView) -> Option<CursorDeliveries> {

@@ -145,9 +145,8 @@ fn single_active(log: &ServedLog) -> Option<ConsumerKey> {
 /// Returns a queue's traffic counters without rates. The high watermark serves as the publish count, because it
 /// includes the publishes under earlier leaders.
 fn traffic(log: &ServedLog) -> Option<QueueTraffic> {
-    let end = log.local.raft().partition(|machine| machine.high_watermark())?;
+    let published = log.local.raft().partition(|machine| machine.gaps.used(0, machine.high_watermark()))?;
     let stats = *log.queue_loop.stats();
-    let published = u64::try_from(end).unwrap_or(0);
     let delivered = stats.delivered;
     let redelivered = stats.redelivered;
     Some(QueueTraffic { published, delivered, redelivered, ..QueueTraffic::default() })

@@ -10,6 +10,7 @@ use model::coordinator::transaction::{Marker, Participants, TransactionCode};
 use model::coordinator::{Code, Offset};
 use model::limits::GROUP_ID_BYTES_MAX;
 use model::named::Report;
+use model::partition::OffsetGaps;
 use model::transaction::{End, Outcome, ProducerEpoch};
 use model::{GroupId, NodeId, PartitionIndex, ReplicaId, TopicId};
 use node_base::message::view::{LastDeath, RecordField, RecordView};
@@ -138,8 +139,13 @@ fn logs(test: &mut impl ExampleCheck) {
         committed: 7,
         asleep: true,
         replicas,
+        gaps: OffsetGaps::default(),
     };
     test.check(Logs { logs: vec![GROUP], position: SeekTo::TimeMs(300) }, vec![state]);
+
+    let mut gaps = OffsetGaps::default();
+    gaps.push(300, 70_000);
+    test.check(LogGaps { logs: vec![GROUP] }, vec![(GROUP, gaps)]);
 
     let filter = tools::RecordFilter { key: "k".to_owned(), header: "h=1".to_owned(), value: "v".to_owned() };
     let scan = tools::Scan { log: GROUP, from: SeekTo::Start, filter, count: 50, in_detail: true };

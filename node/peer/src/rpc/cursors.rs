@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use model::named::is_default;
+use model::partition::OffsetGaps;
 use model::stream::{LeasesView, Usage};
 use model::{GroupId, TopicId};
 use node_base::message::view::RecordView;
@@ -57,6 +58,8 @@ pub struct LogLosses {
     pub expired: Range<i64>,
     /// The failed messages that the log's queue has discarded recently, because it has no dead-letter exchange.
     pub discarded: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub gaps: OffsetGaps,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

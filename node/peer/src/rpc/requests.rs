@@ -8,6 +8,7 @@ use model::controller::recovery::{Installation, NodeSurvey};
 use model::coordinator::share::{ShareChange, ShareSummary};
 use model::coordinator::transaction::TransactionCode;
 use model::coordinator::{Code, Offset};
+use model::partition::OffsetGaps;
 use model::{GroupId, NodeId, TopicId};
 
 use super::archive::ArchiverReport;
@@ -107,6 +108,10 @@ declare_requests! {
     Places { offsets: Vec<(GroupId, i64)> } as Binary -> Vec<Option<OffsetLookup>> as Binary, Reads within 2_000 ms;
     /// The state of these logs, with the offset of `position` in each.
     Logs { logs: Vec<GroupId>, position: SeekTo } -> Vec<LogState> as Binary, Reads within 3_000 ms;
+    /// The offset gaps of those of these logs that the receiver holds.
+    LogGaps { logs: Vec<GroupId> } as Binary -> Vec<(GroupId, OffsetGaps)> as Binary, Reads within 2_000 ms {
+        const SINCE: u16 = 21;
+    };
     /// One step of a search, which says which records are not committed.
     LabelledScan { scan: tools::Scan } -> Scanned<tools::LabelledRecord>, Reads within 3_000 ms;
     /// Like `LabelledScan`, with the bytes of keys and values. Binary data passes the filter.

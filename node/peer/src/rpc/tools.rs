@@ -2,6 +2,7 @@
 //! by position, so the order of their fields matters. The types with a schema also appear in the `/v1` HTTP API.
 
 use model::named::Report;
+use model::partition::OffsetGaps;
 use model::{GroupId, NodeId};
 use node_base::message::view::RecordView;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,16 @@ pub struct LogState {
     pub committed: u64,
     pub asleep: bool,
     pub replicas: Vec<ReplicaState>,
+    /// Format 20 fixes the encoding of this struct, so the gaps arrive with the request `LogGaps`.
+    #[serde(skip)]
+    pub gaps: OffsetGaps,
+}
+
+impl LogState {
+    /// The number of records. With compaction, transactions or deletions, it is an upper bound.
+    pub fn records(&self) -> u64 {
+        self.gaps.used(self.start, self.end)
+    }
 }
 
 /// A replica, as its leader sees it.

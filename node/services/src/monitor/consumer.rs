@@ -326,7 +326,7 @@ fn expired_unread(topic: &Topic, partitions: &[PartitionLag], logs: &LogReports)
     for row in partitions {
         let Some(committed) = row.committed.filter(|offset| *offset >= 0) else { continue };
         match topic.partitions.get(row.partition as usize).and_then(|placed| logs.losses.get(&placed.group)) {
-            Some(losses) => lost += (losses.expired.end - committed.max(losses.expired.start)).max(0).unsigned_abs(),
+            Some(losses) => lost += losses.gaps.used(committed.max(losses.expired.start), losses.expired.end),
             None => is_partial = true,
         }
     }

@@ -164,7 +164,8 @@ impl Monitor {
         let image = self.image();
         sample.now.next_log = Some(image.next_group);
         for local in self.router.locals() {
-            let Some(end) = local.raft().partition(|machine| machine.high_watermark().unsigned_abs()) else { continue };
+            let used = local.raft().partition(|machine| machine.gaps.used(0, machine.high_watermark()));
+            let Some(end) = used else { continue };
             let log = local.group();
             sample.now.ends.insert(log, end);
             let written = match sample.before.ends.get(&log) {

@@ -69,6 +69,7 @@ fn responses() {
             committed: 7,
             asleep: true,
             replicas,
+            gaps: Default::default(),
         };
         let record = RecordView {
             partition: 1,
