@@ -192,6 +192,30 @@ fn leader_epochs_after_a_restore_exceed_those_that_the_copied_cluster_reached_la
 }
 
 #[test]
+fn a_restore_that_skips_offsets_assigns_none_from_after_the_backup_and_counts_no_gap() {
+    let _room = together();
+    let source = started(Servers::new(1, &[]));
+    ok(&source, "topic create orders -p 1", "");
+    ok(&source, "topic produce orders", "a\nb\n");
+    ok(&source, "group reset billing --topic orders --to 1", "");
+    ok(&source, "backup copy", "");
+
+    let restored = Servers::new(1, &[]);
+    flotilla(source.home.path(), &format!("restore copy {} --skip-offsets", restored.home.path().display())).unwrap();
+    let restored = started(restored);
+    assert_eq!(records(&restored, "orders").len(), 2, "a consumer must reach the end of the gap");
+
+    ok(&restored, "topic produce orders", "c\n");
+    let lines = ok(&restored, "topic consume orders --exit -o json", "");
+    let offset = |line: &str| serde_json::from_str::<Value>(line).unwrap()["offset"].as_i64().unwrap();
+    assert_eq!(Vec::from_iter(lines.lines().map(offset)), [0, 1, 2 + (1 << 24)]);
+    within(READY_WITHIN, || {
+        let group = page(&restored, "/v1/groups/billing");
+        if group["lag"] == 2 { Ok(()) } else { Err(group.to_string()) }
+    });
+}
+
+#[test]
 fn the_root_of_a_volume_is_taken_as_empty_and_all_that_is_written_is_closed_to_others() {
     let _room = together();
     let source = started(Servers::new(1, &[]));
