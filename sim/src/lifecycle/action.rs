@@ -20,6 +20,9 @@ pub struct Layout {
     pub link_delay_ms: u64,
     /// Whether the controller's log is too long for one append.
     pub has_long_log: bool,
+    /// Whether the first partition of the ballast is too large for one append.
+    #[serde(default, skip_serializing_if = "model::named::is_default")]
+    pub has_large_ballast: bool,
     /// One entry per host: the free space above the reserve when a disk enters service there.
     pub spare_kib: Vec<u64>,
     /// `None` keeps the product's defaults, which no run lasts long enough to reach.

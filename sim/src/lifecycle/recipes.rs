@@ -54,7 +54,7 @@ pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
             generator.then(AT_ONCE, Action::Lose { node: 5 });
             generator.then(3_000..4_000, Action::Recover { interrupt_ms: None });
         }
-        Bug::RecoveryTrustsCopy => half_made_copy::add(&mut generator, 3, 1),
+        Bug::RecoveryTrustsCopy => return Some(half_made_copy::schedule(seed)),
         Bug::RecoveryHidesLoss | Bug::RecoveryReusesOffsets => {
             generator.then_for(AT_ONCE, 5_000..6_000, Action::Outage { node: 1, cause: Outage::Kill });
             generator.then(3_500..4_000, Action::Lose { node: 2 });

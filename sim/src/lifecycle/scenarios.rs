@@ -15,8 +15,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::action::{Action, Delays, Layout, Outage};
 use super::tuning::{
-    AMPLE_SPARE_KIB, LINK_DELAYS_MS, LONG_WAIT_EVERY, LONG_WAIT_TICK_MS, NODES_MAX, REBALANCE_AFTER_MS,
-    REPAIR_AFTER_MS, SCENARIO_GAP_MS, SCENARIOS_END_MS, SMALL_SPARE_KIB, SPARE_HOSTS, TICK_MS,
+    AMPLE_SPARE_KIB, HALF_MADE_COPY_EVERY, LINK_DELAYS_MS, LONG_WAIT_EVERY, LONG_WAIT_TICK_MS, NODES_MAX,
+    REBALANCE_AFTER_MS, REPAIR_AFTER_MS, SCENARIO_GAP_MS, SCENARIOS_END_MS, SMALL_SPARE_KIB, SPARE_HOSTS, TICK_MS,
 };
 use crate::entropy::mix;
 use crate::fault::Fault;
@@ -82,6 +82,7 @@ impl Generator {
             tick_ms: TICK_MS,
             link_delay_ms: 0,
             has_long_log: false,
+            has_large_ballast: false,
             spare_kib: vec![AMPLE_SPARE_KIB; (nodes + SPARE_HOSTS) as usize],
             delays: None,
         };
@@ -218,6 +219,9 @@ pub fn schedule(seed: u64) -> Schedule {
     if seed.is_multiple_of(LONG_WAIT_EVERY) {
         return long_wait(seed);
     }
+    if seed.is_multiple_of(HALF_MADE_COPY_EVERY) {
+        return half_made_copy::schedule(seed);
+    }
 
     let sizes = [1, 2, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7];
     let mut generator = Generator::new(seed, sizes[mix(!seed) as usize % sizes.len()]);
@@ -246,7 +250,6 @@ pub fn schedule(seed: u64) -> Schedule {
         generator.at_ms = 0;
         generator.then_for(AT_ONCE, 3_000..6_000, Action::ThrottledMoves);
     }
-    half_made_copy::draw(&mut generator);
     generator.finish()
 }
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 pub const TICK_MS: u64 = 10;
 /// One seed in this many waits until an operation gives up a lost target, with coarser ticks and no workload.
 pub const LONG_WAIT_EVERY: u64 = 30;
+/// Every so many seeds, a recovery finds only a half-made copy of a partition.
+pub const HALF_MADE_COPY_EVERY: u64 = 47;
 pub const LONG_WAIT_TICK_MS: u64 = 20;
 /// Twice the product's defaults, which halves the number of heartbeats.
 pub const NODE_HEARTBEAT: Duration = Duration::from_millis(200);
@@ -45,6 +47,8 @@ pub const TOPICS_MAX: usize = 4;
 pub const BALLAST_PARTITIONS: i32 = 3;
 pub const BALLAST_RECORDS: usize = 4;
 pub const BALLAST_RECORD_BYTES: usize = 24 << 10;
+/// One append carries only some of a partition's records of this size.
+pub const LARGE_BALLAST_RECORD_BYTES: usize = 600 << 10;
 /// At this rate, the copy of a ballast partition takes about five seconds.
 pub const THROTTLE_BYTES_PER_SECOND: u64 = 20 << 10;
 /// Smaller than a ballast record, so that reads reach the disk and its bad sectors.

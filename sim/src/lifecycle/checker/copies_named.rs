@@ -1,4 +1,4 @@
-//! C15: the plan of a recovery names every source that is a half-made copy. Only the setup writes the ballast, so a
+//! C17: the plan of a recovery names every source that is a half-made copy. Only the setup writes the ballast, so a
 //! source that lacks some of it lacks more than the last writes.
 
 use model::PartitionIndex;
@@ -9,7 +9,7 @@ use super::writes_survive::writes_in_replica;
 use crate::lifecycle::workload::BALLAST;
 use crate::lifecycle::world::World;
 
-const NAME: &str = "C15 CopiesNamed";
+const NAME: &str = "C17 CopiesNamed";
 
 pub fn check(world: &mut World, plan: &RecoveryReport) {
     // An interrupted recovery may have made a half-made copy the only voter already.

@@ -1,4 +1,4 @@
-//! C14: the offsets of clients that outlive a recovery stay valid. Every producer keeps the offsets of its writes, and
+//! C16: the offsets of clients that outlive a recovery stay valid. Every producer keeps the offsets of its writes, and
 //! none of them names another write. A reader that was at the end of a partition before the first recovery resumes
 //! there, and misses no later write. The promise needs storage level 8.
 
@@ -11,7 +11,7 @@ use crate::lifecycle::shared::SharedWorld;
 use crate::lifecycle::workload::{self, Contents};
 use crate::lifecycle::world::World;
 
-const NAME: &str = "C14 OffsetsStayValid";
+const NAME: &str = "C16 OffsetsStayValid";
 
 /// Stops the readers behind the acknowledged writes, unless an earlier recovery has stopped them.
 pub fn remember_positions(world: &mut World) {

@@ -1,25 +1,25 @@
 //! The only replica of a partition is lost while it is being moved, so that only a half-made copy survives.
+//!
+//! The throttle never delays the first append of a copy, so the partition must be too large for one append. Its copy
+//! then takes a minute, which the timeouts of the other scenarios do not allow for.
 
 use super::{AT_ONCE, Generator};
 use crate::lifecycle::action::Action;
+use crate::schedule::Schedule;
 
-/// The first partition of the ballast, whose throttled copy takes about five seconds.
+/// The first partition of the ballast.
 const PARTITION: usize = 1;
 
-/// Adds the scenario to some schedules, after their other actions have begun.
-pub(super) fn draw(generator: &mut Generator) {
-    if generator.nodes.len() >= 3 && generator.chance(10) {
-        generator.scenario = "lose the source of a copy".to_owned();
-        generator.at_ms = generator.acts.iter().map(|act| act.at_ms).max().unwrap_or(0);
-        let nodes = generator.some_nodes(2);
-        add(generator, nodes[0], nodes[1]);
-    }
-}
+pub fn schedule(seed: u64) -> Schedule {
+    let mut generator = Generator::new(seed, 3);
+    generator.layout.has_large_ballast = true;
+    let nodes = generator.some_nodes(2);
+    let (source, target) = (nodes[0], nodes[1]);
 
-pub fn add(generator: &mut Generator, source: u32, target: u32) {
     generator.then(AT_ONCE, Action::Move { partition: PARTITION, to: vec![source] });
-    generator.then(3_000..3_500, Action::Throttle);
+    generator.then(5_000..5_500, Action::Throttle);
     generator.then(500..800, Action::Move { partition: PARTITION, to: vec![target] });
-    generator.then(1_500..3_500, Action::Lose { node: source });
+    generator.then(3_000..5_000, Action::Lose { node: source });
     generator.recover();
+    generator.finish()
 }
