@@ -26,6 +26,7 @@ use node_peer::rpc::streams::{CallError, Packed};
 
 use crate::components::{LogComponents, LogRegistry};
 use crate::context::DeliveryContext;
+use crate::excerpts::split_push;
 use crate::proposals::Result;
 use crate::served_log::ServedLog;
 use crate::{QueueGateway, mirrors};
@@ -40,7 +41,8 @@ pub(crate) fn add_handlers(
     handlers: &mut Handlers,
 ) {
     let gateway = queues.clone();
-    handlers.add::<Deliver>(move |_from, push| {
+    handlers.add::<Deliver>(move |_from, mut push| {
+        split_push(&mut push.items, &mut push.batches);
         let response = gateway.linked(push.log).map_or(Err(CallError::NotHere), |link| link.deliver(&push));
         ready(Ok(response)).boxed()
     });

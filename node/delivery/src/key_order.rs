@@ -42,12 +42,12 @@ impl ServedLog {
     pub(crate) async fn read_keys(&self, visible: Visibility, by: &OrderedBy, wanted: Wanted) -> Result<Read, Error> {
         let found = self.context.records().records_among(visible, &self.local, &wanted.offsets, PAGE_BYTES).await?;
         let mut unpacker = Unpacker::default();
-        let mut last_base = None;
+        let mut last_batch = None;
 
         let mut keys = Vec::new();
         for offset in wanted.offsets {
             let batch = found.batches.get(&offset);
-            let begins_batch = batch.is_some_and(|(base, _)| last_base.replace(*base) != Some(*base));
+            let begins_batch = batch.is_some_and(|(first, _)| last_batch.replace(*first) != Some(*first));
             if offset >= found.upto || (begins_batch && unpacker.is_spent()) {
                 return Ok(Read { keys, upto: wanted.upto.min(offset) });
             }

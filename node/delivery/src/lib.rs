@@ -49,6 +49,7 @@
 //! - `subject_index` finds messages by NATS subject, and `key_order` delivers one message of each key at a time.
 //! - `cursor_news` finds the cursors that a write affects, with the index of subject filters in `patterns`.
 //! - `records` reads records by offset; `page` and `acquired` carry them to the consumer.
+//! - `excerpts` separates single records from large Kafka batches.
 //!
 //! Operators inspect cursors through `reports`, and change them through `administration`.
 //!
@@ -83,6 +84,7 @@ mod cursor_news;
 mod dead_letters;
 mod delivery_size;
 mod dispatch;
+mod excerpts;
 mod gateway_tasks;
 #[cfg(test)]
 #[path = "../../../tests/golden.rs"]

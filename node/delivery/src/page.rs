@@ -4,6 +4,7 @@
 //! A page is limited to `PAGE_MAX` records, `PAGE_BYTES` of batches, and the decompression budget of an `Unpacker`.
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use model::record::BatchFacts;
@@ -16,6 +17,7 @@ use node_cluster::log::placed_in;
 use node_peer::rpc::streams::{CallError, Packed, ReadWatermark};
 use wire::kafka::batch::Record;
 
+use crate::excerpts::{excerpt, needs_cut};
 use crate::records::{RecordFetcher, Visibility};
 
 /// The maximum number of records in a page.
@@ -73,14 +75,14 @@ pub(crate) fn subject_of<'a>(record: &'a Record, stream: &str) -> Cow<'a, str> {
 
 impl RecordFetcher {
     /// Reads and decodes the committed records at the ascending offsets `wanted`, and adds their stream ids. Stops
-    /// after about `bytes_max` bytes, but reads at least one batch.
+    /// after about `bytes_max` bytes, but reads at least one record.
     pub(crate) async fn entries(
         &self,
-        local: &LocalPartition,
+        local: &Arc<LocalPartition>,
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Fetched, CallError> {
-        let found = self.stored_batches(Visibility::Committed, local, wanted, bytes_max).await;
+        let found = self.batches_or_excerpts(Visibility::Committed, local, wanted, bytes_max).await;
         let found = found.map_err(|_| CallError::Retry)?;
         let mut stopped_at = Some(found.upto).filter(|upto| *upto < i64::MAX);
 
@@ -127,17 +129,28 @@ impl Page {
         self
     }
 
-    /// Converts the page to a response. A batch that several records share is sent only once.
+    /// Converts the page to a response. A batch that several records share is sent only once. A page may hold only a
+    /// few of the records that one read has returned, and then gets their excerpts.
     pub(crate) fn pack(self) -> Packed {
         let mut batches: Vec<Bytes> = Vec::new();
         let mut records = Vec::with_capacity(self.entries.len());
         let mut parsed = Vec::with_capacity(self.entries.len());
-        for StreamEntry { position, record, batch } in self.entries {
-            if batches.last().is_none_or(|last| last.as_ptr() != batch.as_ptr()) {
-                batches.push(batch);
+        let mut entries = self.entries.into_iter();
+        while let Some(run) = entries.as_slice().chunk_by(|one, next| one.batch.as_ptr() == next.batch.as_ptr()).next()
+        {
+            let count = run.len();
+            let is_cut = needs_cut(&run[0].batch, count)
+                && run.iter().map(|entry| entry.record.content_bytes()).sum::<usize>() <= PAGE_BYTES;
+
+            for (index, StreamEntry { position, record, batch }) in entries.by_ref().take(count).enumerate() {
+                if is_cut {
+                    batches.push(excerpt(&batch, &record));
+                } else if index == 0 {
+                    batches.push(batch);
+                }
+                records.push((position, batches.len() as u32 - 1));
+                parsed.push(record);
             }
-            records.push((position, batches.len() as u32 - 1));
-            parsed.push(record);
         }
         Packed { records, rest: self.rest, left: self.left, seen: self.seen, batches, parsed }
     }
@@ -153,5 +166,36 @@ impl Page {
             Some(StreamEntry { position, record, batch })
         });
         Self { entries: entries.collect(), rest, left, seen }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::stream::Id;
+    use node_base::message::view;
+    use node_cluster::log::placed;
+    use wire::compression::Compression;
+
+    use super::*;
+    use crate::excerpts::tests::jobs;
+
+    #[test]
+    fn a_page_carries_a_whole_batch_only_for_most_of_its_records() {
+        let batch = placed(&jobs(Compression::None, 100, 100));
+        let all: Vec<Record> = view::records(batch.clone()).unwrap().map(Result::unwrap).collect();
+        for (count, bytes_max) in [(1, 200), (50, 50 * 200), (51, batch.len())] {
+            let entry = |record: &Record| StreamEntry {
+                position: Position { offset: record.offset, id: Id::ZERO },
+                record: record.clone(),
+                batch: batch.clone(),
+            };
+            let entries = all[..count].iter().map(entry).collect();
+            let packed = Page { entries, rest: 0..0, left: 0, seen: ReadWatermark { next: 0, applied: 0 } }.pack();
+            assert!(packed.batches.iter().map(Bytes::len).sum::<usize>() <= bytes_max);
+            assert_eq!(packed.batches[0].as_ptr() == batch.as_ptr(), count > 50);
+
+            let received = Page::unpack(Packed { parsed: Vec::new(), ..packed });
+            assert!(received.entries.iter().map(|entry| &entry.record).eq(&all[..count]));
+        }
     }
 }

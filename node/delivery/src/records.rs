@@ -1,9 +1,13 @@
 //! Reads individual records of a log by offset, for delivery. Nearby offsets share one scan of the log, and distant
-//! offsets each start a new scan. Transaction markers and aborted records normally count as missing.
+//! offsets each start a new scan. Transaction markers and aborted records normally count as missing. A batch that is
+//! mostly unwanted is replaced with excerpts of the wanted records (`cutting`).
 //!
 //! Invariant: a record of an open transaction is never reported as missing, because callers settle missing offsets
 //! permanently.
+mod cutting;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use model::planted::{self, Bug};
@@ -13,8 +17,13 @@ use node_base::router::LocalPartition;
 use node_cluster::Error;
 use node_cluster::log::{Log, Step, StoredBatch, bounds, placed};
 
+use self::cutting::Cutting;
+use crate::excerpts::cache::{ExcerptCache, LogVersion};
+
 /// A scan reads through a gap of up to this many unwanted records. After a wider gap, a new scan starts.
 const GAP_MAX: i64 = 64;
+/// The cache of excerpts has this fraction of the size of the tail cache, which follows the node's memory.
+const CACHE_PART: usize = 2;
 
 /// Selects which batches a read returns, by their transaction state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +56,7 @@ impl Visibility {
 
 #[derive(Debug)]
 pub(crate) struct Found {
-    /// Maps each offset found to the base offset of its batch, and to the batch as clients receive it.
+    /// Maps each offset found to a batch or an excerpt with its record, and to the first offset that shares that batch.
     pub(crate) batches: BTreeMap<i64, (i64, Bytes)>,
     /// The requested offsets that are not in the log, or whose batches the read's `Visibility` excludes.
     pub(crate) missing: Vec<i64>,
@@ -55,7 +64,7 @@ pub(crate) struct Found {
     pub(crate) upto: i64,
 }
 
-/// The result of a read by offsets, like `Found`, but with the batches in their stored form.
+/// The result of a read by offsets, like `Found`, but the headers of its batches may lack the base offset.
 #[derive(Default)]
 pub(crate) struct Located<'a> {
     /// The batches in offset order, each with the requested offsets that it contains.
@@ -131,21 +140,23 @@ impl<'a> Reading<'a> {
 /// Reads records by offset from the replicas on this node.
 pub(crate) struct RecordFetcher {
     log: Log,
+    cache: ExcerptCache,
 }
 
 impl RecordFetcher {
     pub(crate) fn new(log: Log) -> Self {
-        Self { log }
+        let cache = ExcerptCache::new(log.config().limits.tail_cache_bytes / CACHE_PART);
+        Self { log, cache }
     }
 
-    /// Reads the committed batches that contain the ascending offsets `wanted`. Stops after about `bytes_max` bytes,
-    /// but reads at least one batch.
+    /// Reads the committed records at the ascending offsets `wanted`. Stops after about `bytes_max` bytes, but reads at
+    /// least one record.
     ///
     /// # Errors
     /// Fails if the log cannot be read, which may be temporary, or if the read reaches the last stable offset.
     pub(crate) async fn records(
         &self,
-        local: &LocalPartition,
+        local: &Arc<LocalPartition>,
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Found, Error> {
@@ -156,20 +167,48 @@ impl RecordFetcher {
     pub(crate) async fn records_among(
         &self,
         visible: Visibility,
-        local: &LocalPartition,
+        local: &Arc<LocalPartition>,
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Found, Error> {
-        let located = self.read_wanted(local, Reading::new(wanted, bytes_max, visible)).await?;
+        let located = self.batches_or_excerpts(visible, local, wanted, bytes_max).await?;
         let mut batches = BTreeMap::new();
         for (offsets, stored) in located.batches {
             let batch = placed(&stored);
-            batches.extend(offsets.iter().map(|offset| (*offset, (stored.base_offset, batch.clone()))));
+            batches.extend(offsets.iter().map(|offset| (*offset, (offsets[0], batch.clone()))));
         }
         Ok(Found { batches, missing: located.missing, upto: located.upto })
     }
 
-    /// Reads like `records_among`, but returns the batches as stored, without copying them into the form for clients.
+    /// Reads like `records_among`, but does not copy the batches into the form for clients.
+    pub(crate) async fn batches_or_excerpts<'a>(
+        &self,
+        visible: Visibility,
+        local: &Arc<LocalPartition>,
+        mut wanted: &'a [i64],
+        bytes_max: usize,
+    ) -> Result<Located<'a>, Error> {
+        let state = local
+            .raft()
+            .partition(|machine| (machine.clean().moves, machine.log_start()..machine.last_stable_offset()));
+        let (relocations, stable) = state.unwrap_or_default();
+        let version = LogVersion { group: local.group(), replica: Arc::downgrade(local), relocations };
+
+        let mut cutting = Cutting::new(&self.cache, version, bytes_max);
+        // The cache does not know which records are trimmed, or lie behind an open transaction.
+        if wanted.first().into_iter().chain(wanted.last()).all(|offset| stable.contains(offset)) {
+            wanted = cutting.add_cached(wanted);
+        }
+        let rest = if cutting.is_full() {
+            Located { upto: wanted.first().copied().unwrap_or(i64::MAX), ..Located::default() }
+        } else {
+            self.stored_batches(visible, local, wanted, cutting.room()).await?
+        };
+        Ok(cutting.finish(rest))
+    }
+
+    /// Reads the whole batches that contain the ascending offsets `wanted`, as they are stored. Stops after about
+    /// `bytes_max` bytes, but reads at least one batch.
     pub(crate) async fn stored_batches<'a>(
         &self,
         visible: Visibility,

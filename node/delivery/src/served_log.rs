@@ -217,7 +217,7 @@ impl ServedLog {
     }
 
     /// Reads the records at the ascending offsets `wanted`. Stops after about `bytes_max` bytes, but not before the
-    /// first batch.
+    /// first record.
     pub(crate) async fn entries(&self, wanted: &[i64], bytes_max: usize) -> Result<Fetched> {
         self.context.records().entries(&self.local, wanted, bytes_max).await
     }

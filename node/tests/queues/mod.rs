@@ -1,4 +1,5 @@
 //! Queues through `Queues`: any node is a gateway to any queue, whoever leads it.
+mod batches;
 mod deadlines;
 mod history;
 pub mod named;

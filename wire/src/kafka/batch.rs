@@ -4,6 +4,7 @@
 
 mod builder;
 mod check;
+mod excerpt;
 mod header;
 mod marker;
 mod records;

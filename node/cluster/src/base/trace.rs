@@ -73,7 +73,7 @@ fn trace_id(traceparent: &[u8]) -> Option<String> {
 
 /// The age of the newest record of a batch.
 pub fn age_ms(batch: &Bytes, now_ms: i64) -> i64 {
-    BatchFacts::read(batch).map_or(0, |facts| now_ms.saturating_sub(facts.max_timestamp).max(0))
+    BatchFacts::read_thinned(batch).map_or(0, |facts| now_ms.saturating_sub(facts.max_timestamp).max(0))
 }
 
 impl Base {

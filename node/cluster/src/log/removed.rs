@@ -117,8 +117,7 @@ fn rebuild(batches: Vec<LiveBatch>, mut runs: &[(i64, i64)], unpacked_max: usize
             remaining.batches.push(batch);
         } else if !own.is_empty() {
             let is_present = |record: &Record| {
-                let content: usize = record.key.iter().chain(&record.value).map(|field| field.len()).sum();
-                unpacked += size_of::<Record>() + content + record.headers.bytes();
+                unpacked += size_of::<Record>() + record.content_bytes();
                 let run = own.get(own.partition_point(|(_, to)| *to <= record.offset));
                 run.is_some_and(|(from, _)| *from <= record.offset)
             };

@@ -131,8 +131,8 @@ async fn with_records(log: &ServedLog, mut messages: Vec<Peeked>) -> Result<Peek
     let mut batches = Vec::new();
     let mut indexes = BTreeMap::new();
     messages.retain_mut(|peeked| {
-        let Some((base, batch)) = found.batches.get(&peeked.offset) else { return false };
-        peeked.part = *indexes.entry(*base).or_insert_with(|| {
+        let Some((first, batch)) = found.batches.get(&peeked.offset) else { return false };
+        peeked.part = *indexes.entry(*first).or_insert_with(|| {
             batches.push(batch.clone());
             batches.len() as u32 - 1
         });

@@ -12,10 +12,10 @@ use model::controller::topology::{LogKind, Queue};
 use node_cluster::access::{Permit, Read};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use wire::compression::Compression;
-use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader, Header, Record};
+use wire::kafka::batch::{BatchHeader, Record};
 
 use super::gateway::StreamGateway;
+use crate::excerpts::Splitter;
 use crate::queue::gateway::{REQUEST_TIMEOUT, timeout_error};
 use crate::types::Credit;
 use crate::{
@@ -25,9 +25,6 @@ use crate::{
 
 /// The number of records that a subscription requests per read, unless its credit limit is higher.
 const READ_AHEAD: u32 = 256;
-/// The largest record that is copied into a batch of its own. A larger record is delivered in its original batch,
-/// because decompressed copies could exhaust memory.
-const COPIED_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Clone, Debug)]
 pub struct StreamSubscriptionSpec {
@@ -167,7 +164,7 @@ impl StreamSubscription {
 
             // A leader whose log ends before `next` reads from its own end, so skip earlier records and never move
             // `next` backward.
-            let messages = entries.into_iter().filter(|entry| self.wants(entry)).map(delivered).collect();
+            let messages = deliveries(entries.into_iter().filter(|entry| self.wants(entry)));
             self.next = self.next.max(rest.start);
             match self.send(messages, offsets.as_deref()).await {
                 Ok(()) => {}
@@ -231,23 +228,11 @@ impl StreamSubscription {
     }
 }
 
-fn delivered(entry: StreamEntry) -> Delivered {
-    let is_shared = BatchHeader::parse(&entry.batch).is_ok_and(|header| header.record_count > 1);
-    let own = if is_shared { own_batch(&entry.record) } else { None };
-    Delivered { offset: entry.position.offset, failures: 0, redelivered: false, record: own.unwrap_or(entry.batch) }
-}
-
-/// Copies a small record into a batch of its own. Returns `None` if the record is too large or cannot be encoded. The
-/// protocol decodes the batch of every delivery, which is slow for a batch with thousands of records.
-fn own_batch(record: &Record) -> Option<Bytes> {
-    let Record { offset, timestamp_ms, key, value, headers } = record;
-    if key.iter().chain(value).map(Bytes::len).sum::<usize>() + headers.bytes() > COPIED_BYTES_MAX {
-        return None;
-    }
-
-    let headers: Vec<Header> = headers.clone().collect();
-    let headers: Vec<_> = headers.iter().map(|header| (&*header.key, header.value.as_deref())).collect();
-    let mut batch = BatchBuilder::new(Compression::None);
-    batch.push_with_headers(*timestamp_ms, key.as_deref(), value.as_deref(), &headers);
-    Some(Batch::take(&mut batch.build().ok()?).ok()?.placed(*offset, -1))
+fn deliveries(entries: impl Iterator<Item = StreamEntry>) -> Vec<Delivered> {
+    let mut splitter = Splitter::default();
+    let delivered = |entry: StreamEntry| {
+        let record = splitter.own_batch(&entry.batch, &entry.record);
+        Delivered { offset: entry.position.offset, failures: 0, redelivered: false, record }
+    };
+    entries.map(delivered).collect()
 }

@@ -167,7 +167,7 @@ pub(super) fn put_nullable(buf: &mut BytesMut, value: Option<&[u8]>) {
     }
 }
 
-fn nullable_bytes(value: Option<&[u8]>) -> usize {
+pub(super) fn nullable_bytes(value: Option<&[u8]>) -> usize {
     value.map_or(varlong_bytes(-1), |value| varlong_bytes(value.len() as i64) + value.len())
 }
 
@@ -175,11 +175,11 @@ const fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 
-const fn varlong_bytes(value: i64) -> usize {
+pub(super) const fn varlong_bytes(value: i64) -> usize {
     (zigzag(value) | 1).ilog2() as usize / 7 + 1
 }
 
-fn put_varlong(buf: &mut BytesMut, value: i64) {
+pub(super) fn put_varlong(buf: &mut BytesMut, value: i64) {
     let mut rest = zigzag(value);
     while rest >= 0x80 {
         buf.put_u8(rest as u8 | 0x80);

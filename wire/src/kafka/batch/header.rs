@@ -10,6 +10,7 @@ pub const NO_PRODUCER: i64 = -1;
 
 const MAGIC: i8 = 2;
 const MAGIC_AT: usize = 16;
+pub(super) const COMPRESSION: i16 = 7;
 pub(super) const LOG_APPEND_TIME: i16 = 1 << 3;
 pub(super) const TRANSACTIONAL: i16 = 1 << 4;
 pub(super) const CONTROL: i16 = 1 << 5;
@@ -144,7 +145,7 @@ impl BatchHeader {
     /// # Errors
     /// [`BatchError::UnknownCompression`].
     pub fn compression(&self) -> Result<Compression> {
-        let bits = self.attributes & 7;
+        let bits = self.attributes & COMPRESSION;
         Compression::from_attributes(self.attributes).ok_or(BatchError::UnknownCompression { bits })
     }
 

@@ -21,6 +21,14 @@ pub struct Record {
     pub headers: Headers,
 }
 
+impl Record {
+    /// The bytes of the key, the value and the headers.
+    #[must_use]
+    pub fn content_bytes(&self) -> usize {
+        self.key.iter().chain(&self.value).map(Bytes::len).sum::<usize>() + self.headers.bytes()
+    }
+}
+
 /// One header of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
@@ -52,6 +60,10 @@ impl Headers {
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.rest.len()
+    }
+
+    pub(super) fn encoded(&self) -> &[u8] {
+        &self.rest
     }
 
     /// The names of the headers left. Cheaper than the headers, which each count as owners of the batch.

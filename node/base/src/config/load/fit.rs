@@ -205,6 +205,7 @@ mod tests {
                 3 * limits.peer_append_bytes,
                 limits.tail_cache_bytes,
                 8 << 20,
+                limits.tail_cache_bytes / 2,
                 5 * storage.memtable_bytes,
                 storage.block_cache_bytes,
                 storage.compaction_memory,

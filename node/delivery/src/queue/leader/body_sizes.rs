@@ -149,7 +149,7 @@ async fn read(log: Arc<ServedLog>, offsets: Vec<i64>) -> Measured {
     };
 
     let mut batches: Vec<_> = found.batches.values().collect();
-    batches.dedup_by_key(|(base_offset, _)| *base_offset);
+    batches.dedup_by_key(|(first, _)| *first);
     let upto = found.upto.min(offsets[offsets.len() - 1] + 1);
     let measured = offsets.iter().take_while(|offset| **offset < upto);
     let mut bodies: BTreeMap<i64, u64> = measured.map(|offset| (*offset, 0)).collect();

@@ -73,8 +73,8 @@ pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
     let mut sent = Vec::new();
     let mut left = Vec::new();
     for outgoing in items {
-        if let Some((base, batch)) = found.batches.get(&outgoing.offset) {
-            let part = *places.entry(*base).or_insert_with(|| {
+        if let Some((first, batch)) = found.batches.get(&outgoing.offset) {
+            let part = *places.entry(*first).or_insert_with(|| {
                 batches.push(batch.clone());
                 batches.len() as u32 - 1
             });
