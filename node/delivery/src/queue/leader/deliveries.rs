@@ -5,12 +5,13 @@
 //! one registration of a gateway with the leader.
 //!
 //! The code does no I/O; the caller passes the time and the cursor. Deliveries are bounded by the consumers' credit,
-//! and unsent deliveries by `OUTBOX_MAX`.
+//! and the outboxes by `OUTBOX_MAX`.
 mod consumers;
 mod eligibility;
 mod liveness;
 mod pushes;
 mod redelivery;
+mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,7 +29,7 @@ use super::Now;
 use super::silent_nodes::SilentNodes;
 use super::stats::LeaderStats;
 
-/// The maximum number of messages, over all gateways, that are assigned to consumers but not yet sent.
+/// No further message is assigned while the outboxes of all gateways hold this many messages.
 const OUTBOX_MAX: usize = 1_024;
 /// The placeholder consumer that is used to settle a message that no consumer holds.
 const NOBODY: ConsumerId = ConsumerId(0);
@@ -66,6 +67,8 @@ struct Gateway {
     attachment: Attachment,
     consumers: BTreeMap<u64, ConsumerId>,
     outbox: VecDeque<Outgoing>,
+    /// The first deliveries that wait until their consumer has credit again (`unsent.rs`).
+    withheld: BTreeMap<ConsumerId, VecDeque<Outgoing>>,
     /// Whether a push to this gateway is in flight.
     pushing: bool,
     pushes: u64,
@@ -239,6 +242,7 @@ impl Deliveries {
     /// Assigns ready messages to consumers, serving the consumers with the highest priority first. The deliveries time
     /// out at `deadline`. Returns whether the consumers now have all the messages that they can take.
     pub(super) fn deliver(&mut self, cursor: &AckSet, now: Now, deadline: i64) -> bool {
+        self.resume_withheld();
         let paced = self.pace.map_or(usize::MAX, |pace| pace.room(now.steady));
         let room = self.outbox_room().min(paced);
         if self.mixed {

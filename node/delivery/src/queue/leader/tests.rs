@@ -547,23 +547,63 @@ fn the_timeout_of_a_consumer_whose_answers_are_delayed_starts_anew_when_the_dela
     assert_eq!(deliveries.next_deadline(), Some(2_500));
 }
 
-#[test]
-fn a_message_that_a_paused_consumer_never_got_is_a_redelivery_only_if_it_may_be_out_of_order() {
-    let cursor = published(2);
-    for (others_credit, expected) in [(None, [(0, false), (1, false)]), (Some(2), [(1, false), (0, true)])] {
-        let mut deliveries = Deliveries::new(0, &Arguments::default());
-        sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
-        deliveries.deliver(&cursor, Now::default(), 1_000);
-        if let Some(credit) = others_credit {
-            sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(2, credit)]);
-            deliveries.deliver(&cursor, Now::default(), 1_000);
-        }
+/// Two consumers have been assigned two messages each, and consumer 1 has paused before its messages 0 and 2 left.
+fn with_a_paused_consumer(cursor: &AckSet) -> Deliveries {
+    let mut deliveries = Deliveries::new(0, &Arguments::default());
+    sync_consumers(&mut deliveries, cursor, HERE, 1, &[consumer(1, 2), consumer(2, 2)]);
+    deliveries.deliver(cursor, Now::default(), 1_000);
+    sync_consumers(&mut deliveries, cursor, HERE, 1, &[consumer(1, 0), consumer(2, 9)]);
+    assert_eq!(leaves(&mut deliveries, cursor), [(1, 2, 1, false), (1, 2, 3, false)]);
+    deliveries
+}
 
-        sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 0)]);
-        sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(2, 2)]);
-        let left: Vec<_> = leaves(&mut deliveries, &cursor).iter().map(|one| (one.2, one.3)).collect();
-        assert_eq!(left, expected);
+#[test]
+fn a_paused_consumer_gets_its_unsent_messages_later_in_order_and_without_the_flag() {
+    let mut cursor = published(4);
+    let mut deliveries = with_a_paused_consumer(&cursor);
+    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1), consumer(2, 2)]);
+    assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, false)]);
+
+    apply(&mut cursor, Command::Publish { next: 5, facts: Vec::new() });
+    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 9), consumer(2, 2)]);
+    assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 2, false), (1, 1, 4, false)]);
+}
+
+#[test]
+fn a_paused_consumer_passes_its_unsent_messages_on_when_it_cancels_or_leaves() {
+    let cursor = published(4);
+    let canceled = ConsumerState { gets: true, ..consumer(1, 0) };
+    for reported in [vec![canceled, consumer(2, 9)], vec![consumer(2, 9)]] {
+        let mut deliveries = with_a_paused_consumer(&cursor);
+        sync_consumers(&mut deliveries, &cursor, HERE, 1, &reported);
+        assert_eq!(leaves(&mut deliveries, &cursor), [(1, 2, 0, true), (1, 2, 2, true)]);
     }
+}
+
+#[test]
+fn the_unsent_messages_of_the_only_consumer_go_to_the_next_one_without_the_flag() {
+    let cursor = published(2);
+    for reported in [vec![consumer(1, 0)], Vec::new()] {
+        let mut deliveries = Deliveries::new(0, &Arguments::default());
+        sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 2)]);
+        deliveries.deliver(&cursor, Now::default(), 1_000);
+        sync_consumers(&mut deliveries, &cursor, HERE, 1, &reported);
+        sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(2, 2)]);
+        assert_eq!(leaves(&mut deliveries, &cursor), [(2, 2, 0, false), (2, 2, 1, false)]);
+    }
+}
+
+#[test]
+fn a_withheld_message_that_times_out_has_not_failed_and_is_sent_once() {
+    let cursor = published(4);
+    let mut deliveries = with_a_paused_consumer(&cursor);
+    let overdue = deliveries.overdue(Now { steady: 1_000, ..Now::default() }, 9, |_| true);
+    assert_eq!(overdue, [(0, false), (1, true), (2, false), (3, true)]);
+
+    deliveries.dispatch().applied([(2, 3)]);
+    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1), consumer(2, 0)]);
+    assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 2, true)]);
+    assert!(leaves(&mut deliveries, &cursor).is_empty());
 }
 
 #[test]

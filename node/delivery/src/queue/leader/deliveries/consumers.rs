@@ -96,6 +96,7 @@ impl Deliveries {
             attachment,
             consumers: BTreeMap::new(),
             outbox: VecDeque::new(),
+            withheld: BTreeMap::new(),
             pushing: false,
             pushes: 0,
             boot: None,
@@ -118,10 +119,15 @@ impl Deliveries {
     /// Updates a known consumer from its gateway's report. `has_holds` means that `state` lists all messages that the
     /// consumer holds.
     fn update(&mut self, id: ConsumerId, state: &ConsumerState, has_holds: bool) {
-        self.set_credit(id, state.credit.min(CREDIT_MAX) as usize);
-        if let Some(known) = self.consumers.get_mut(&id) {
-            known.exclusive = state.exclusive;
-            known.gets = state.gets;
+        let Some(known) = self.consumers.get_mut(&id) else { return };
+        let credit = state.credit.min(CREDIT_MAX) as usize;
+        let before = *known;
+        *known = Consumer { credit, exclusive: state.exclusive, gets: state.gets, ..before };
+        self.dispatch.set_credit(id, credit);
+        if state.gets && !before.gets {
+            self.free_unsent(id);
+        } else if credit < before.credit {
+            self.withhold_unsent(id);
         }
 
         // Stop waiting for timed-out deliveries that never reached the gateway, because the consumer cannot settle
@@ -187,41 +193,12 @@ impl Deliveries {
         self.gateways.get(&from)?.consumers.get(&number).copied()
     }
 
-    /// Sets a consumer's credit. Lowering the credit frees all of the consumer's unsent deliveries.
-    ///
-    /// If there are other consumers, the freed messages will be flagged as redelivered. Those consumers may already
-    /// have received later messages, and first deliveries must arrive in order.
-    fn set_credit(&mut self, id: ConsumerId, credit: usize) {
-        let is_alone = self.consumers.len() == 1;
-        let Some(consumer) = self.consumers.get_mut(&id) else { return };
-        let less = std::mem::replace(&mut consumer.credit, credit) > credit;
-        self.dispatch.set_credit(id, credit);
-        if !less {
-            return;
-        }
-
-        let Some(gateway) = self.gateways.get_mut(&consumer.gateway) else { return };
-        let mut freed = Vec::new();
-        for outgoing in std::mem::take(&mut gateway.outbox) {
-            if outgoing.consumer != consumer.number {
-                gateway.outbox.push_back(outgoing);
-            } else if self.dispatch.holder(outgoing.offset) == Some(id) {
-                // The holder is checked because another consumer may have acknowledged the message meanwhile.
-                freed.push((outgoing.offset, outgoing.offset + 1));
-                if is_alone && !outgoing.redelivered {
-                    self.history.own.remove(outgoing.offset, outgoing.offset + 1);
-                }
-            }
-        }
-        self.dispatch.applied(freed);
-    }
-
     /// Removes the given consumers of the gateway `from`, and frees their messages for redelivery.
     pub fn gone(&mut self, from: NodeId, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
             let Some(gateway) = self.gateways.get_mut(&from) else { return };
             let Some(id) = gateway.consumers.remove(&number) else { continue };
-            gateway.outbox.retain(|outgoing| outgoing.consumer != number);
+            self.free_unsent(id);
             self.forget(id);
         }
         self.recount();

@@ -121,9 +121,18 @@ impl Deliveries {
     pub fn overdue(&mut self, now: Now, count_max: usize, answers: impl Fn(NodeId) -> bool) -> Vec<(i64, bool)> {
         let outboxes = self.gateways.values().flat_map(|gateway| &gateway.outbox);
         let unsent: BTreeSet<i64> = outboxes.map(|outgoing| outgoing.offset).collect();
+        let mut withheld = BTreeSet::new();
+        for (id, waiting) in self.gateways.values().flat_map(|gateway| &gateway.withheld) {
+            withheld.extend(waiting.iter().map(|outgoing| (*id, outgoing.offset)));
+        }
 
         let mut overdue = Vec::new();
         for (id, offset) in self.dispatch.overdue(now.steady, count_max) {
+            // The consumer never receives a withheld message that has timed out, so it could not settle it.
+            if withheld.contains(&(id, offset)) {
+                overdue.push((offset, false));
+                continue;
+            }
             let has_answered = self.consumers.get(&id).is_some_and(|consumer| answers(consumer.gateway));
             overdue.push((offset, has_answered && !unsent.contains(&offset)));
             self.mark_late(id, offset);
