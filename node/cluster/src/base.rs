@@ -10,6 +10,7 @@ mod disk_space;
 mod error;
 pub mod forwarding;
 mod image_checks;
+mod limit_log;
 mod majority;
 mod pace;
 mod pattern;
@@ -26,6 +27,7 @@ use model::controller::Image;
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
 use node_base::config::Config;
 use node_base::memory::Memory;
+use node_base::log_limit::LogLimit;
 use node_base::metrics::Metrics;
 use node_base::router::{AppendBudget, LocalPartition, ReportedQuorum, Router, Verdicts};
 use node_base::tasks::Tasks;
@@ -105,6 +107,7 @@ pub struct Conditions {
     disk_quotas: DiskQuotas,
     stopping: AtomicBool,
     image_checks: image_checks::ImageChecks,
+    limits_logged: LogLimit,
 }
 
 impl Base {

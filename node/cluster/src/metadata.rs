@@ -125,6 +125,9 @@ impl Metadata {
                 let attempt = timeout_at(deadline, self.attempt_at_leader(&command, encoded.clone())).await;
                 match attempt.map_err(|_| Error::Timeout)? {
                     Ok(reply) => {
+                        if let Some(limit) = outcome::reached_limit(&reply.outcome) {
+                            self.base.note_limit("the controller rejects an addition to the metadata", limit);
+                        }
                         self.base.catch_up(reply.version, deadline).await?;
                         return Ok(reply);
                     }

@@ -35,14 +35,14 @@ use node_base::router::LocalPartition;
 use node_base::router::shard::GroupRequest;
 use node_cluster::access::{self, Permit, Read, Run};
 use node_cluster::log::Log;
-use node_cluster::{Base, Cluster, PeerCallError, random_topic_id};
+use node_cluster::{Base, Cluster, PeerCallError, outcome, random_topic_id};
 use node_peer::rpc::requests;
 use tokio::time::{Instant, timeout};
 
 pub use coordinator::subscriptions::compile as compile_pattern;
 pub use lag::{CoordinatedGroups, LagMeter, ShownGroup};
 pub use node_base::router::shard::{
-    CoordinatorError, GroupHeartbeat, JoinRequest, JoinResult, SyncResult, TopicAccess,
+    CoordinatorError, GroupHeartbeat, JoinRequest, JoinResult, LongId, SyncResult, TopicAccess,
 };
 pub use node_peer::rpc::reports::{ConsumerGroup, GroupMember, GroupState, PartitionLag, Rebalanced};
 pub use node_peer::rpc::transactions::{
@@ -125,11 +125,12 @@ impl Groups {
     /// The node that coordinates a group. The first call in a cluster creates the shards.
     ///
     /// # Errors
-    /// `Unavailable`: there are no shards yet, or the group's shard has no leader.
+    /// `Unavailable`: there are no shards yet, or the group's shard has no leader. `NoRoomForShards`: the cluster has
+    /// reached a limit such as `limits.partitions_max`.
     pub async fn coordinator(&self, group: &str) -> Result<NodeId, CoordinatorError> {
         let deadline = Instant::now() + COORDINATOR_TIMEOUT;
         if self.shard(group).is_none() {
-            let _late = timeout(COORDINATOR_TIMEOUT, self.make_shards()).await;
+            timeout(COORDINATOR_TIMEOUT, self.make_shards()).await.unwrap_or(Ok(()))?;
         }
         // A broken connection is the first sign of a killed node, and franz-go gives up its partitions if it is sent to
         // one. A leader whose heartbeats still arrive after this time is alive, and only unreachable from here.
@@ -156,15 +157,22 @@ impl Groups {
     }
 
     /// Creates the topic of the coordinator shards once, however many callers ask at the same time.
-    async fn make_shards(&self) {
+    async fn make_shards(&self) -> Result<(), CoordinatorError> {
         let _one = self.0.making.lock().await;
         if self.image().topic(CONSUMER_OFFSETS).is_some() {
-            return;
+            return Ok(());
         }
         let topics = vec![NewTopic::named(CONSUMER_OFFSETS, random_topic_id())];
         let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-        if let Err(error) = self.0.cluster.metadata().control(Permit::node(create)).await {
-            tracing::info!(%error, "cannot create the internal topic {CONSUMER_OFFSETS} yet");
+        match self.0.cluster.metadata().control(Permit::node(create)).await {
+            Ok(reply) => match outcome::reached_limit(&reply.outcome) {
+                Some(limit) => Err(CoordinatorError::NoRoomForShards(limit.to_owned())),
+                None => Ok(()),
+            },
+            Err(error) => {
+                tracing::info!(%error, "cannot create the internal topic {CONSUMER_OFFSETS} yet");
+                Ok(())
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use node_cluster::PeerCallError;
 use node_cluster::access::{Describe, GroupName, Guarded, Permit, Read, heartbeat_permissions};
 use node_peer::rpc::requests;
 
-use crate::{CoordinatorError, GroupHeartbeat, Groups};
+use crate::{CoordinatorError, GroupHeartbeat, Groups, LongId};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShareGroupError {
@@ -121,7 +121,8 @@ impl Groups {
         // No share group has such an id, and it might not fit the request.
         if group.len() > GROUP_ID_BYTES_MAX {
             let creates = change == Some(ShareChange::Create);
-            return if creates { Err(CoordinatorError::LongGroupId.into()) } else { Ok(Err(Code::GroupIdNotFound)) };
+            let too_long = CoordinatorError::LongId(LongId::Group);
+            return if creates { Err(too_long.into()) } else { Ok(Err(Code::GroupIdNotFound)) };
         }
         let coordinator = self.coordinator(group).await?;
         Ok(self.call_node(coordinator, requests::ShareGroup { group: group.to_owned(), change }).await?)

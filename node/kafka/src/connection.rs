@@ -27,7 +27,7 @@ use super::login::{self, Login};
 use super::rejections::Rejections;
 use super::response::Response;
 use super::table::Request;
-use super::{Client, LISTENER, Shared, throttle};
+use super::{Client, LISTENER, Shared, oversized, throttle};
 
 /// The most requests in flight; the budget bounds their bytes. A client that sends record by record needs many, so that
 /// one fsync covers them all.
@@ -60,6 +60,13 @@ struct Job {
     stage: Stage,
     /// The request's share of the budget, until it is answered. A login takes none, or strangers could use it up.
     _held: Option<RequestPermit>,
+}
+
+impl Job {
+    /// A request that was rejected without being read into memory.
+    fn rejected(request: Request) -> Self {
+        Self { api: request.api(), read_at: Instant::now(), stage: Stage::Waiting(Some(request)), _held: None }
+    }
 }
 
 enum Stage {
@@ -122,6 +129,9 @@ pub async fn serve(
     }
 
     let Some(error) = ended.err().filter(|error| !matches!(error, Error::Idle)) else { return };
+    if let Error::Wire(limit @ wire::Error::TooManyElements { .. }) = &error {
+        shared.handles.note_limit(&limit.to_string(), client.peer);
+    }
     shared.metrics.connections_failed.get_or_create(&LISTENER).inc();
     tracing::debug!(peer = %client.peer, %error, "kafka connection closed");
 }
@@ -214,7 +224,14 @@ async fn read_requests(
             }
             None => {
                 let Some(head) = read_head(&mut reader).await? else { return Ok(()) };
-                let bytes = frame::request_bytes(head, shared.limits.request_bytes_max)?;
+                let bytes = match frame::request_bytes(head, shared.limits.request_bytes_max) {
+                    Ok(bytes) => bytes,
+                    Err(error) => {
+                        let rejecting = oversized::reject(&mut reader, head, error, &mut login, &shared, &client);
+                        let _or_closed = jobs.send(Job::rejected(Box::pin(rejecting).await?)).await;
+                        continue;
+                    }
+                };
                 let key = &head[LENGTH_BYTES..];
                 if key == (ApiKey::Produce as i16).to_be_bytes() {
                     let begun = [key, reader.buffer()];

@@ -33,6 +33,7 @@ mod api;
 mod connection;
 mod errors;
 mod login;
+mod oversized;
 mod polls;
 mod redirects;
 mod rejections;

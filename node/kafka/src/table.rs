@@ -16,7 +16,7 @@ use super::{Call, Client, Shared, api};
 /// A request whose header was read.
 pub(super) enum Request {
     Served(ApiKey, Call, Bytes),
-    /// A step of a login, or an unsupported version, with its encoded response.
+    /// A step of a login, an unsupported version or an oversized request, with its encoded response.
     Answered(ApiKey, Bytes),
 }
 

@@ -143,7 +143,13 @@ impl<'a> Input<'a> {
                     taken += length;
                 }
                 Ok(Next::Needs(more)) => break Ok((taken, more)),
-                Err(error) => break Err(error.to_string()),
+                Err(error) => {
+                    // A client that is still sending its message may see only a broken connection.
+                    if matches!(error, nats::Error::LongPayload) {
+                        self.note_limit("a NATS message exceeds nats.payload_bytes_max");
+                    }
+                    break Err(error.to_string());
+                }
             }
         };
         if taken < bytes.len() || !self.acks.may_linger(self.client) {
@@ -216,6 +222,10 @@ impl<'a> Input<'a> {
         Ok(())
     }
 
+    fn note_limit(&self, limit: &str) {
+        self.client.shared.note_limit(limit, self.client.session.caller.address);
+    }
+
     fn end_if_over(&mut self, sid: &str) {
         if self.subscriptions.get(sid).is_some_and(|(subscriber, _)| subscriber.counts.is_over()) {
             self.subscriptions.remove(sid);
@@ -226,6 +236,9 @@ impl<'a> Input<'a> {
     fn follow(&mut self, event: Event) {
         match event {
             Event::Ended(sid) => self.end_if_over(&sid),
+            Event::NoPlace => {
+                self.note_limit("a NATS connection has too many pulls and push consumers, so a push consumer waits");
+            }
             Event::Offered(sid, source, place) => {
                 if let Some((subscriber, subscription)) = self.subscriptions.get(&sid)
                     && self.client.outage.note_log_use().is_ok()

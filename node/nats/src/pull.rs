@@ -114,6 +114,9 @@ pub fn admit<'a>(client: &'a Client, asked: &Asked) -> Option<[SemaphorePermit<'
     }
     let places = client.flows.try_acquire().ok().zip(client.shared.pulls.try_acquire().ok());
     if places.is_none() {
+        // Clients take this status for the consumer's own `max_waiting`, and pull again.
+        let limit = "a NATS connection or this node has too many waiting pull requests";
+        client.shared.note_limit(limit, client.session.caller.address);
         client.answer_status(&asked.inbox, Headers::status("409 Exceeded MaxWaiting"));
     }
     places.map(Into::into)

@@ -15,6 +15,8 @@ pub enum Event {
     Ended(String),
     /// With the place of the push.
     Offered(String, PushConsumer, OwnedSemaphorePermit),
+    /// A push consumer cannot begin, because all places of the connection are taken.
+    NoPlace,
 }
 
 pub struct Subscriber {
@@ -66,10 +68,17 @@ impl Receiver for Subscriber {
     }
 
     fn offer(&self, source: &PushConsumer) {
-        if let Ok(place) = self.flows.clone().try_acquire_owned()
-            && self.sources.lock().insert(source.clone())
-        {
-            let _closed = self.events.send(Event::Offered(self.sid.clone(), source.clone(), place));
+        let mut sources = self.sources.lock();
+        if sources.contains(source) {
+            return;
         }
+        let event = match self.flows.clone().try_acquire_owned() {
+            Ok(place) => {
+                sources.insert(source.clone());
+                Event::Offered(self.sid.clone(), source.clone(), place)
+            }
+            Err(_all_taken) => Event::NoPlace,
+        };
+        let _closed = self.events.send(event);
     }
 }

@@ -194,6 +194,10 @@ impl<'a> Pipeline<'a> {
                 Err(End::Failed(rejection.to_string()))
             }
             Ended::Protocol(error) => {
+                // A client that is still sending its command may see only a broken connection.
+                if error.is_limit() {
+                    self.client.shared.note_limit(&format!("a Redis {error}"), self.client.caller().address);
+                }
                 self.client.put(Reply::Error(format!("ERR Protocol error: {error}"))).await;
                 Err(End::Failed(error.to_string()))
             }

@@ -108,7 +108,7 @@ async fn lengths_that_cannot_be() {
     let node = start().await;
     let before = resident_kib();
     for length in [i32::MAX, i32::MIN, -1, 101 << 20] {
-        let bytes = [&length.to_be_bytes()[..], &header(0, 9)].concat();
+        let bytes = [&length.to_be_bytes()[..], &header(0, 9), &[0xff; 5]].concat();
         must_close(&node, &format!("length {length}"), &bytes).await;
     }
     // An API with small requests may not send a large frame, and an unknown API key may send no frame at all.

@@ -7,7 +7,8 @@ use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, Alt
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest, DescribeLogDirsRequest,
-    DescribeTopicPartitionsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest, ListOffsetsRequest,
+    DescribeTopicPartitionsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+    ListOffsetsRequest,
 };
 use wire::kafka::{ErrorCode, Str, Uuid};
 
@@ -117,6 +118,17 @@ async fn a_node_takes_no_more_partitions_than_its_limit() {
     let topics = vec![CreatePartitionsTopic { name: Str::from_static("first"), count: 3, ..Default::default() }];
     let request = CreatePartitionsRequest { topics, timeout_ms: 10_000, ..Default::default() };
     assert_eq!(client.call(3, &request).await.results[0].error_code, ErrorCode::PolicyViolation.code());
+}
+
+#[tokio::test]
+async fn the_first_group_of_a_full_cluster_is_told_the_limit() {
+    let node = start_with(|config| config.limits.partitions_max = 3).await;
+    node.topic("first", 3).await;
+    let request = FindCoordinatorRequest { coordinator_keys: vec![Str::from_static("g")], ..Default::default() };
+    let found = node.client().await.call(4, &request).await.coordinators.remove(0);
+    assert_eq!(found.error_code, ErrorCode::PolicyViolation.code());
+    let words = found.error_message.as_ref().map(Str::as_str).unwrap_or_default();
+    assert!(words.contains("limits.partitions_max"), "{words}");
 }
 
 #[tokio::test]

@@ -90,6 +90,23 @@ async fn a_rejected_produce_has_the_error_code_of_its_cause() {
 }
 
 #[tokio::test]
+async fn a_request_over_the_nodes_limit_is_too_large_and_keeps_its_connection() {
+    let node = start_with(|config| config.limits.request_bytes_max = 1 << 20).await;
+    node.topic("t", 1).await;
+    let mut client = node.client().await;
+    let request = produce("t", 0, batch(&[&"x".repeat(2 << 20)]));
+
+    assert_eq!(code(&mut client, 3, &request).await, Some(ErrorCode::MessageTooLarge));
+    let answer = client.call(9, &request).await;
+    let message = produced(&answer).error_message.clone().unwrap_or_default();
+    assert!(message.as_str().contains("limits.request_bytes_max"), "{answer:?}");
+    assert_eq!(code(&mut client, 9, &produce("t", 0, batch(&["small"]))).await, Some(ErrorCode::None));
+
+    client.send(9, &ProduceRequest { acks: 0, ..request }).await;
+    assert!(client.is_closed().await);
+}
+
+#[tokio::test]
 async fn a_batch_over_the_topics_limit_is_too_large() {
     let node = start().await;
     node.topic("t", 1).await;

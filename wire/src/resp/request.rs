@@ -40,6 +40,14 @@ pub enum Error {
     LongRequest(usize),
 }
 
+impl Error {
+    /// Whether the request is only too large, rather than malformed.
+    #[must_use]
+    pub const fn is_limit(&self) -> bool {
+        matches!(self, Self::ManyWords(_) | Self::LongWord(_) | Self::LongRequest(_))
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
     /// The command's name and its arguments; never empty.

@@ -31,12 +31,11 @@ pub enum CoordinatorError {
     /// The regular expression is invalid; the text says why.
     #[error("{0}")]
     BadPattern(String),
-    /// Applies only to new groups.
-    #[error("the group id is longer than {GROUP_ID_BYTES_MAX} bytes")]
-    LongGroupId,
-    /// Applies only to new members.
-    #[error("the member id or group.instance.id is longer than {GROUP_ID_BYTES_MAX} bytes")]
-    LongMemberId,
+    #[error(transparent)]
+    LongId(#[from] LongId),
+    /// A limit of the cluster prevents the creation of the shards; the text names the limit.
+    #[error("cannot create the internal topic of the group coordinators: {0}")]
+    NoRoomForShards(String),
     /// The cluster's storage level does not allow the request.
     #[error(transparent)]
     Level(LevelTooLow),
@@ -48,12 +47,21 @@ pub enum CoordinatorError {
     Transaction(#[from] TransactionCode),
 }
 
+/// The id that is too long. The limit applies only to new groups and members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LongId {
+    #[error("the group id is longer than {GROUP_ID_BYTES_MAX} bytes")]
+    Group,
+    #[error("the member id or group.instance.id is longer than {GROUP_ID_BYTES_MAX} bytes")]
+    Member,
+}
+
 impl From<GrowthRejection> for CoordinatorError {
     fn from(rejection: GrowthRejection) -> Self {
         match rejection {
             GrowthRejection::Full(code) => CoordinatorError::Refused(code),
-            GrowthRejection::GroupId => CoordinatorError::LongGroupId,
-            GrowthRejection::MemberId => CoordinatorError::LongMemberId,
+            GrowthRejection::GroupId => LongId::Group.into(),
+            GrowthRejection::MemberId => LongId::Member.into(),
             GrowthRejection::Transaction(code) => CoordinatorError::Transaction(code),
         }
     }

@@ -50,7 +50,8 @@ impl Log {
         let traced = self.traced_batch(partition, request.batches.first());
         let local = self.appendable(partition)?;
         if request.begin.is_some() {
-            check_aborted_count(&local, &request.batches, self.0.aborted_max.load(Ordering::Relaxed))?;
+            check_aborted_count(&local, &request.batches, self.0.aborted_max.load(Ordering::Relaxed))
+                .inspect_err(|error| note_if_limit(self, partition, *error))?;
         }
         let note = request.begin.map(Step::Begin).map(note_of);
         let (job, outcome) = checked_job(self, &local, request.batches, note, None)?;
@@ -152,10 +153,22 @@ impl Log {
         };
         match refused {
             Refused::NotLeader(hint) | Refused::Unknown(hint) => Error::NotLeader { leader: leader(hint) },
-            Refused::Rejected(error) => Error::Rejected(error),
+            Refused::Rejected(error) => {
+                note_if_limit(self, partition, error);
+                Error::Rejected(error)
+            }
             Refused::Busy => Error::Busy,
             Refused::Stopped(why) => Error::Unavailable(why),
         }
+    }
+}
+
+/// Logs a rejection that a Kafka producer retries until it times out.
+fn note_if_limit(log: &Log, partition: PartitionRef, error: AppendError) {
+    if matches!(error, AppendError::QueueFull | AppendError::Transaction(TransactionRejection::TooMany)) {
+        let image = log.image();
+        let topic = image.topic_by_id(partition.topic).map_or("", |topic| topic.name.as_str());
+        log.note_limit(&error.to_string(), format_args!("{topic}-{}", partition.index.0));
     }
 }
 

@@ -3,7 +3,7 @@
 //! from another node.
 use std::fmt::Debug;
 
-use model::controller::{self, CreatedTopic, DeletedTopic, Outcome, ProducerIdBlock, TopologyError};
+use model::controller::{self, Code, CreatedTopic, DeletedTopic, Outcome, ProducerIdBlock, TopologyError};
 
 use crate::Error;
 
@@ -33,6 +33,18 @@ outcomes! {
 pub fn only<T: Debug>(results: Vec<T>) -> Result<T, Error> {
     let [result] = results.try_into().map_err(|results: Vec<T>| unexpected(&results))?;
     Ok(result)
+}
+
+/// The controller's message, if a limit has prevented the creation of a topic, a queue, a stream or the like.
+pub fn reached_limit(outcome: &Outcome) -> Option<&str> {
+    match outcome {
+        Outcome::Created(results) => {
+            let mut errors = results.iter().filter_map(|result| result.as_ref().err());
+            errors.find(|error| error.code == Code::PolicyViolation).map(|error| error.message.as_str())
+        }
+        Outcome::Topology(Err(TopologyError::Limit(message))) => Some(message.as_str()),
+        _ => None,
+    }
 }
 
 fn unexpected(outcome: &impl Debug) -> Error {

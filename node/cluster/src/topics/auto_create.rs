@@ -121,6 +121,7 @@ impl Topics {
             return AutoCreation::Forbidden;
         }
         if self.base.router.replicas() >= self.base.config.limits.partitions_max {
+            self.base.note_limit("this node holds limits.partitions_max replicas, and creates no more topics", topic);
             return AutoCreation::Refused;
         }
         let partitions = usize::try_from(self.base.image().default_partitions()).unwrap_or(1);

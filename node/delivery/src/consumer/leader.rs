@@ -186,6 +186,9 @@ impl ConsumerLeader {
             self.full.lock().remove(&which);
             return;
         }
+        let limit = "a consumer group or JetStream consumer has reached cursor_bytes or all_cursors_bytes, and \
+                     delivers no new messages until pending ones are acknowledged";
+        self.log.context.note_limit(limit, &self.log.queue.name);
 
         let pending =
             self.log.local.raft().partition(|machine| machine.stream().cursor_at(which).map(Cursor::owned_count));

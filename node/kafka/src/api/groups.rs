@@ -7,7 +7,7 @@ use model::controller::{Image, Topic};
 use model::coordinator::{Code, Group, Migration, Offset, Who};
 use model::{PartitionIndex, TopicId};
 use node_cluster::access::Describe;
-use node_groups::CoordinatorError;
+use node_groups::{CoordinatorError, LongId};
 use wire::kafka::subscription::Partitions;
 use wire::kafka::{ErrorCode, Str};
 
@@ -22,8 +22,10 @@ pub(super) fn code(denied: &CoordinatorError) -> ErrorCode {
         CoordinatorError::Unavailable => ErrorCode::CoordinatorNotAvailable,
         CoordinatorError::MemberIdRequired(_) => ErrorCode::MemberIdRequired,
         CoordinatorError::BadPattern(_) => ErrorCode::InvalidRegularExpression,
-        CoordinatorError::LongGroupId => ErrorCode::InvalidGroupId,
-        CoordinatorError::LongMemberId => ErrorCode::InvalidRequest,
+        CoordinatorError::LongId(LongId::Group) => ErrorCode::InvalidGroupId,
+        CoordinatorError::LongId(LongId::Member) => ErrorCode::InvalidRequest,
+        // Clients report this code to the application. They retry COORDINATOR_NOT_AVAILABLE silently.
+        CoordinatorError::NoRoomForShards(_) => ErrorCode::PolicyViolation,
         CoordinatorError::Level(_) => ErrorCode::UnsupportedVersion,
         CoordinatorError::Refused(code) => rejection(*code),
         CoordinatorError::Transaction(code) => ErrorCode::from_i16(code.kafka()).unwrap_or(ErrorCode::InvalidTxnState),

@@ -94,7 +94,12 @@ fn accept(call: &Call, request: &ShareFetchRequest, named: &Acknowledgements) ->
     for topic in &request.forgotten_topics_data {
         changes.forgotten.extend(topic.partitions.iter().map(|index| partition_by_id(topic.topic_id, *index)));
     }
-    Ok(call.shared.share_sessions.fetch(&call.handles().shares, call.client.connection, &key, epoch, changes)?)
+    let step = call.shared.share_sessions.fetch(&call.handles().shares, call.client.connection, &key, epoch, changes);
+    if matches!(step, Err(ErrorCode::ShareSessionLimitReached)) {
+        let limit = "this node has no room for more share sessions or partitions in them, so their members must wait";
+        call.handles().note_limit(limit, call.client.peer);
+    }
+    Ok(step?)
 }
 
 /// Acknowledges, and makes attempts until one is due or the client's time is over. Returns the memory of the last one,

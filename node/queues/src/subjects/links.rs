@@ -174,6 +174,8 @@ impl Subjects {
         let mut waiting = link.waiting.lock();
         let bytes = waiting.bytes.len() + size_of_val(&waiting.messages[..]) + STREAM_BYTES * waiting.streams.len();
         if bytes + fields.iter().map(|field| field.len()).sum::<usize>() > WAITING_BYTES_MAX {
+            let limit = "the buffer for messages that wait for another node is full, so further messages are dropped";
+            self.note_limit(limit, "core NATS and Redis Pub/Sub");
             self.metrics.traffic.subjects.dropped.inc();
             return true;
         }

@@ -200,6 +200,8 @@ impl Routing {
             let (sent, replied) = join(sending, replying).await;
             queues.check_sent(&targets, &sent)?;
             if replied.contains(&ReplyOutcome::Full) {
+                let limit = "the buffer for an RPC client's unread replies is full, so further replies are dropped";
+                queues.note_limit(limit, "amq.rabbitmq.reply-to");
                 return Err(NotConfirmed::MailboxFull);
             }
 
