@@ -25,6 +25,7 @@ use node_peer::rpc::queues::{Attachment, Rank, Settled};
 
 use self::eligibility::Eligibility;
 use self::redelivery::DeliveryHistory;
+use self::unsent::Streak;
 use super::Now;
 use super::silent_nodes::SilentNodes;
 use super::stats::LeaderStats;
@@ -42,6 +43,8 @@ pub(super) struct Outgoing {
     pub(super) offset: i64,
     pub(super) failures: u32,
     pub(super) redelivered: bool,
+    /// The number of deliveries that this leader assigned before this one.
+    serial: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -120,6 +123,7 @@ pub(super) struct Deliveries {
     consuming: u64,
     history: DeliveryHistory,
     sent: Sent,
+    streak: Streak,
     silent_nodes: SilentNodes,
     /// An earlier leader may have delivered any message below this offset.
     old_below: i64,
@@ -147,6 +151,7 @@ impl Deliveries {
             consuming: 0,
             history,
             sent: Sent::default(),
+            streak: Streak { consumer: NOBODY, first_serial: 0 },
             silent_nodes: SilentNodes::default(),
             old_below,
             eligibility: Eligibility::new(rules),
@@ -242,7 +247,10 @@ impl Deliveries {
     /// Assigns ready messages to consumers, serving the consumers with the highest priority first. The deliveries time
     /// out at `deadline`. Returns whether the consumers now have all the messages that they can take.
     pub(super) fn deliver(&mut self, cursor: &AckSet, now: Now, deadline: i64) -> bool {
-        self.resume_withheld();
+        for gateway in self.gateways.values_mut() {
+            gateway.resume_withheld(&self.consumers, &self.dispatch);
+        }
+
         let paced = self.pace.map_or(usize::MAX, |pace| pace.room(now.steady));
         let room = self.outbox_room().min(paced);
         if self.mixed {
@@ -311,10 +319,14 @@ impl Deliveries {
         if let Some(pace) = &mut self.pace {
             pace.spend(now.steady);
         }
+        let serial = self.sent.all;
+        if self.streak.consumer != delivery.consumer {
+            self.streak = Streak { consumer: delivery.consumer, first_serial: serial };
+        }
         self.sent.all += 1;
         self.sent.again += u64::from(redelivered);
         self.silent_nodes.delivered(offset);
-        Outgoing { consumer: number, offset, failures: if forgets { 0 } else { failures }, redelivered }
+        Outgoing { consumer: number, offset, failures: if forgets { 0 } else { failures }, redelivered, serial }
     }
 
     /// Assigns one message for a `basic.get`. A retried get receives the message that it already holds.
@@ -348,7 +360,7 @@ impl Deliveries {
         });
         if let Some(offset) = self.dispatch.held(id).first().copied() {
             let failures = cursor.exception(offset).failures;
-            return Some(Some(Outgoing { consumer: number, offset, failures, redelivered: true }));
+            return Some(Some(Outgoing { consumer: number, offset, failures, redelivered: true, serial: 0 }));
         }
 
         self.history.note_floor(cursor.state().floor);

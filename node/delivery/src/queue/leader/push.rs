@@ -51,7 +51,7 @@ pub(super) enum Outcome {
 
 /// Converts a delivery to its wire form. `part` is the index of the record's batch in the request.
 pub(super) fn item(outgoing: &Outgoing, part: u32) -> Item {
-    let Outgoing { consumer, offset, failures, redelivered } = *outgoing;
+    let Outgoing { consumer, offset, failures, redelivered, .. } = *outgoing;
     Item { consumer, offset, failures, redelivered, part }
 }
 

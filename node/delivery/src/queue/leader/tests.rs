@@ -594,6 +594,28 @@ fn the_unsent_messages_of_the_only_consumer_go_to_the_next_one_without_the_flag(
 }
 
 #[test]
+fn unsent_messages_that_no_other_consumer_has_overtaken_are_passed_on_without_the_flag() {
+    let cursor = published(3);
+    let canceled = ConsumerState { gets: true, ..consumer(1, 0) };
+    // The consumer pauses, cancels, leaves, or loses its node.
+    for reported in [Some(vec![consumer(1, 0)]), Some(vec![canceled]), Some(Vec::new()), None] {
+        let mut deliveries = Deliveries::new(0, &Arguments::default());
+        sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(2, 1)]);
+        assert_eq!(leaves(&mut deliveries, &cursor), [(2, 2, 0, false)]);
+        sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 2)]);
+        deliveries.deliver(&cursor, Now::default(), 1_000);
+
+        if let Some(reported) = reported {
+            sync_consumers(&mut deliveries, &cursor, HERE, 1, &reported);
+        } else {
+            deliveries.leave(HERE);
+        }
+        sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(2, 3)]);
+        assert_eq!(leaves(&mut deliveries, &cursor), [(2, 2, 1, false), (2, 2, 2, false)]);
+    }
+}
+
+#[test]
 fn a_withheld_message_that_times_out_has_not_failed_and_is_sent_once() {
     let cursor = published(4);
     let mut deliveries = with_a_paused_consumer(&cursor);

@@ -206,6 +206,12 @@ impl Deliveries {
 
     /// Removes a gateway and its consumers, ends its attachment, and frees their messages for redelivery.
     pub fn leave(&mut self, node: NodeId) {
+        let listed = self.gateways.get(&node).into_iter().flat_map(|gateway| gateway.consumers.values());
+        let ids: Vec<ConsumerId> = listed.copied().collect();
+        for id in ids {
+            self.free_unsent(id);
+        }
+
         let Some(gateway) = self.gateways.remove(&node) else { return };
         self.ended.insert(node, gateway.attachment);
         for id in gateway.consumers.into_values() {
