@@ -3,13 +3,10 @@
 use bytes::Bytes;
 use model::stream::LeasedRange;
 use node_cluster::log::StoredBatch;
-use wire::kafka::batch::{Batch, Record};
 
 /// A batch is rewritten without its unacquired records if at most 1/`CUT_PART` of its offsets are acquired. Otherwise,
 /// sending the whole batch is cheaper.
 const CUT_PART: usize = 4;
-/// A batch that grows by more than this factor when decompressed is sent whole, which limits the work per request.
-const GROWTH_MAX: usize = 32;
 
 /// The records that a ShareFetch has locked for its consumer in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,13 +46,14 @@ impl Acquired {
     }
 
     /// Drops the batches without acquired records, and reduces mostly unacquired batches to their acquired records.
-    pub(crate) fn cut(mut self) -> Self {
+    /// `thin` encodes a batch with only the given offsets, or returns `None` if the original is to be sent.
+    pub(crate) fn cut(mut self, thin: impl Fn(&StoredBatch, &[i64]) -> Option<Bytes>) -> Self {
         self.batches.retain_mut(|stored| {
             let count = count_within(&self.ranges, stored.base_offset, stored.next_offset);
             let is_little = (count * CUT_PART) as u64 <= stored.next_offset.abs_diff(stored.base_offset);
             if count > 0
                 && is_little
-                && let Some(bytes) = thinned(stored, &self.ranges)
+                && let Some(bytes) = thin(stored, &offsets_within(&self.ranges, stored))
             {
                 stored.bytes = bytes;
             }
@@ -65,11 +63,10 @@ impl Acquired {
     }
 }
 
-/// Encodes the batch again with only the records in `ranges`. `None` means that the caller must send the original.
-fn thinned(stored: &StoredBatch, ranges: &[AcquiredRange]) -> Option<Bytes> {
-    let batch = Batch::take(&mut stored.bytes.clone()).ok()?;
-    let is_acquired = |record: &Record| count_within(ranges, record.offset, record.offset + 1) > 0;
-    batch.thin(stored.base_offset, stored.leader_epoch, GROWTH_MAX * stored.bytes.len(), is_acquired).ok()?
+/// Lists the offsets of `stored` that lie in the ascending `ranges`.
+fn offsets_within(ranges: &[AcquiredRange], stored: &StoredBatch) -> Vec<i64> {
+    let within = |range: &AcquiredRange| range.first.max(stored.base_offset)..stored.next_offset.min(range.last + 1);
+    ranges.iter().flat_map(within).collect()
 }
 
 /// Counts the offsets of `from..to` that lie in the ascending `ranges`.
@@ -85,7 +82,7 @@ pub(crate) mod tests {
     use node_base::message::view;
     use node_cluster::log::placed;
     use wire::compression::Compression;
-    use wire::kafka::batch::BatchBuilder;
+    use wire::kafka::batch::{Batch, BatchBuilder};
 
     use super::*;
 
@@ -106,7 +103,10 @@ pub(crate) mod tests {
         for codec in Compression::ALL {
             let batches = [0, 10, 20, 30].map(|base| batch(base, codec, |_| true)).to_vec();
             let ranges = [(7, 7), (9, 12), (39, 39)].map(|(first, last)| AcquiredRange { first, last, deliveries: 1 });
-            let cut = Acquired { batches: batches.clone(), ranges: ranges.to_vec() }.cut();
+            let cut = Acquired { batches: batches.clone(), ranges: ranges.to_vec() }.cut(|stored, offsets| {
+                let whole = Batch::take(&mut stored.bytes.clone()).unwrap();
+                whole.thin(stored.base_offset, 1, 1 << 20, |record| offsets.contains(&record.offset)).unwrap()
+            });
 
             let offsets = |stored: &StoredBatch| -> Vec<i64> {
                 view::records(placed(stored)).unwrap().map(|record| record.unwrap().offset).collect()

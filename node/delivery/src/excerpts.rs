@@ -39,11 +39,15 @@ pub(crate) struct Splitter {
 
 impl Splitter {
     pub(crate) fn own_batch(&mut self, batch: &Bytes, record: &Record) -> Bytes {
-        if self.bytes >= SPLIT_BYTES_MAX {
+        if self.is_spent() {
             return batch.clone();
         }
         self.bytes += record.content_bytes();
         excerpt(batch, record)
+    }
+
+    fn is_spent(&self) -> bool {
+        self.bytes >= SPLIT_BYTES_MAX
     }
 }
 
@@ -56,6 +60,9 @@ pub(crate) fn split_push(items: &mut [Item], batches: &mut Vec<Bytes>) {
     let mut unpacker = Unpacker::default();
     let mut splitter = Splitter::default();
     for item in shared {
+        if splitter.is_spent() {
+            return;
+        }
         let batch = &batches[item.part as usize];
         let Some(record) = unpacker.record(batch, item.offset) else { continue };
         let own = splitter.own_batch(batch, &record);

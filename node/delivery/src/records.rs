@@ -188,13 +188,9 @@ impl RecordFetcher {
         mut wanted: &'a [i64],
         bytes_max: usize,
     ) -> Result<Located<'a>, Error> {
-        let state = local
-            .raft()
-            .partition(|machine| (machine.clean().moves, machine.log_start()..machine.last_stable_offset()));
-        let (relocations, stable) = state.unwrap_or_default();
-        let version = LogVersion { group: local.group(), replica: Arc::downgrade(local), relocations };
-
-        let mut cutting = Cutting::new(&self.cache, version, bytes_max);
+        let mut cutting = Cutting::new(&self.cache, LogVersion::of(local), bytes_max);
+        let stable = local.raft().partition(|machine| machine.log_start()..machine.last_stable_offset());
+        let stable = stable.unwrap_or_default();
         // The cache does not know which records are trimmed, or lie behind an open transaction.
         if wanted.first().into_iter().chain(wanted.last()).all(|offset| stable.contains(offset)) {
             wanted = cutting.add_cached(wanted);
@@ -205,6 +201,12 @@ impl RecordFetcher {
             self.stored_batches(visible, local, wanted, cutting.room()).await?
         };
         Ok(cutting.finish(rest))
+    }
+
+    /// Returns one batch with only the records of `stored` at the ascending offsets `wanted`, or `None` if the original
+    /// is to be sent. `version` must have been determined before `stored` was read.
+    pub(crate) fn thinned(&self, version: &LogVersion, stored: &StoredBatch, wanted: &[i64]) -> Option<Bytes> {
+        cutting::thinned(&self.cache, version.clone(), stored, wanted)
     }
 
     /// Reads the whole batches that contain the ascending offsets `wanted`, as they are stored. Stops after about

@@ -10,11 +10,10 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use model::GroupId;
-use node_base::message::view;
 use node_base::router::LocalPartition;
 use node_cluster::log::{StoredBatch, placed};
 use parking_lot::Mutex;
-use wire::kafka::batch::{HEADER_BYTES, Records};
+use wire::kafka::batch::{Batch, HEADER_BYTES, Records};
 
 use super::excerpt;
 
@@ -27,10 +26,17 @@ const ENTRY_BYTES: usize = 96;
 /// Identifies the records that a log has at its offsets. Only compaction and a recovery change a committed record.
 #[derive(Clone)]
 pub(crate) struct LogVersion {
-    pub(crate) group: GroupId,
-    pub(crate) replica: Weak<LocalPartition>,
+    group: GroupId,
+    replica: Weak<LocalPartition>,
     /// The number of relocations that compaction has made.
-    pub(crate) relocations: u64,
+    relocations: u64,
+}
+
+impl LogVersion {
+    pub(crate) fn of(local: &Arc<LocalPartition>) -> Self {
+        let relocations = local.raft().partition(|machine| machine.clean().moves).unwrap_or_default();
+        Self { group: local.group(), replica: Arc::downgrade(local), relocations }
+    }
 }
 
 /// The excerpts for a range of offsets in one batch.
@@ -63,10 +69,10 @@ pub(crate) struct Chunker {
 }
 
 impl Chunker {
-    /// Returns `None` if the batch cannot be decompressed.
-    pub(crate) fn new(stored: &StoredBatch, cache: &ExcerptCache) -> Option<Self> {
+    /// Returns `None` if the batch cannot be decompressed into `unpacked_max` bytes.
+    pub(crate) fn new(stored: &StoredBatch, unpacked_max: usize, cache: &ExcerptCache) -> Option<Self> {
         let batch = StoredBatch { bytes: placed(stored), ..*stored };
-        let records = view::records(batch.bytes.clone()).ok()?;
+        let records = Batch::take(&mut batch.bytes.clone()).ok()?.records(unpacked_max).ok()?;
         let chunk_bytes = CHUNK_BYTES.max(records.bytes() / CHUNK_PART).min(cache.bytes_max / 4 + 1);
         Some(Self { batch, records, next: stored.base_offset, chunk_bytes })
     }
@@ -77,7 +83,7 @@ impl Chunker {
     }
 
     /// Returns the chunk of `offset`, which must lie in the batch, behind the previous chunk. Returns `None` if a
-    /// record cannot be read.
+    /// record cannot be read or has an impossible offset, because the chunk would report other records as missing.
     pub(crate) fn chunk_at(&mut self, offset: i64) -> Option<Chunk> {
         let mut start = self.next;
         let mut records = Vec::new();
@@ -87,6 +93,9 @@ impl Chunker {
             let mut bytes = 0;
             while bytes < self.chunk_bytes && self.records.bytes() > 0 {
                 let record = self.records.next()?.ok()?;
+                if !(self.next..self.batch.next_offset).contains(&record.offset) {
+                    return None;
+                }
                 bytes += record.content_bytes() + HEADER_BYTES + ENTRY_BYTES;
                 self.next = record.offset + 1;
                 records.push(record);
@@ -200,7 +209,7 @@ pub(crate) mod tests {
 
     /// Caches a whole batch of `count` jobs.
     fn keep(cache: &ExcerptCache, version: &LogVersion, count: i64) {
-        let mut chunker = Chunker::new(&jobs(Compression::None, count, 100), cache).unwrap();
+        let mut chunker = Chunker::new(&jobs(Compression::None, count, 100), 1 << 20, cache).unwrap();
         let chunk = chunker.chunk_at(1_000).unwrap();
         assert_eq!(chunk.offsets, 1_000..1_000 + count);
         cache.insert(version, chunk);

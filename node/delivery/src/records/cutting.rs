@@ -2,9 +2,11 @@
 //! unwanted (`crate::excerpts`).
 //!
 //! Invariant: a read handles at least one offset. It ends at its byte limit, which may lie within a stored batch.
+use bytes::Bytes;
 use model::record::BatchKind;
 use node_base::message::BATCH_BYTES_MAX;
 use node_cluster::log::StoredBatch;
+use wire::kafka::batch::BatchHeader;
 
 use super::Located;
 use crate::excerpts::cache::{Chunk, Chunker, ExcerptCache, LogVersion};
@@ -12,6 +14,25 @@ use crate::excerpts::needs_cut;
 
 /// A read decodes no further batch once it has decompressed this many bytes, unless its byte limit is higher.
 const DECODED_BYTES_MAX: usize = 16 << 20;
+/// A batch that grows by more than this factor when decompressed is not thinned, which limits the work per ShareFetch.
+const GROWTH_MAX: usize = 32;
+
+/// Returns one batch with only the records of `stored` at the ascending offsets `wanted`. `None` means that the caller
+/// must send the original, which is smaller or cannot be decoded.
+pub(super) fn thinned(
+    cache: &ExcerptCache,
+    version: LogVersion,
+    stored: &StoredBatch,
+    wanted: &[i64],
+) -> Option<Bytes> {
+    let unpacked_max = BATCH_BYTES_MAX.min(GROWTH_MAX * stored.bytes.len());
+    let mut cutting = Cutting { unpacked_max, ..Cutting::new(cache, version, usize::MAX) };
+    let rest = cutting.add_batch(wanted, stored.clone());
+    debug_assert!(rest.is_empty(), "a read without a byte limit has left out {rest:?}");
+
+    let excerpts: Vec<Bytes> = cutting.found.batches.into_iter().map(|(_, excerpt)| excerpt.bytes).collect();
+    BatchHeader::join_excerpts(&excerpts).filter(|joined| joined.len() < stored.bytes.len())
+}
 
 /// The progress of one read. The methods that take ascending offsets return those that they have not handled.
 pub(super) struct Cutting<'a, 'c> {
@@ -20,12 +41,22 @@ pub(super) struct Cutting<'a, 'c> {
     bytes: usize,
     bytes_max: usize,
     decoded: usize,
+    /// A batch that decompresses to more than this is passed on whole.
+    unpacked_max: usize,
     found: Located<'a>,
 }
 
 impl<'a, 'c> Cutting<'a, 'c> {
     pub(super) fn new(cache: &'c ExcerptCache, version: LogVersion, bytes_max: usize) -> Self {
-        Self { cache, version, bytes: 0, bytes_max, decoded: 0, found: Located::default() }
+        Self {
+            cache,
+            version,
+            bytes: 0,
+            bytes_max,
+            decoded: 0,
+            unpacked_max: BATCH_BYTES_MAX,
+            found: Located::default(),
+        }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -74,8 +105,8 @@ impl<'a, 'c> Cutting<'a, 'c> {
             return wanted;
         }
 
-        let mut chunker = Chunker::new(&stored, self.cache);
-        self.decoded += chunker.as_ref().map_or(BATCH_BYTES_MAX, Chunker::bytes);
+        let mut chunker = Chunker::new(&stored, self.unpacked_max, self.cache);
+        self.decoded += chunker.as_ref().map_or(self.unpacked_max, Chunker::bytes);
         while !self.is_full()
             && let Some(&offset) = wanted.first()
         {
@@ -180,6 +211,24 @@ mod tests {
             let (found, has_read_log) = read(&cache, &stored, &[10, 11, 19], usize::MAX);
             assert_eq!((found.batches.len(), found.missing, has_read_log), (1, vec![10, 19], is_first_read));
         }
+    }
+
+    #[test]
+    fn a_thinned_batch_comes_from_the_cache_and_is_smaller_than_the_original() {
+        let cache = ExcerptCache::new(1 << 20);
+        let thin =
+            |group: u32, stored: &StoredBatch| thinned(&cache, version(GroupId(group), 0), stored, &[1_003, 1_007]);
+        let stored = jobs(Compression::None, 100, 100);
+        let first = thin(1, &stored).unwrap();
+        assert!(first.len() < 300);
+        assert_has_job(&first, 1_003);
+        assert_has_job(&first, 1_007);
+
+        let mut unreadable = stored.bytes.to_vec();
+        unreadable[61..].fill(0);
+        let unreadable = StoredBatch { bytes: unreadable.into(), ..stored };
+        assert_eq!([1, 2].map(|group| thin(group, &unreadable)), [Some(first), None]);
+        assert_eq!(thin(3, &jobs(Compression::Zstd, 10, 10_000)), None);
     }
 
     #[test]

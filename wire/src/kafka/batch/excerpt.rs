@@ -29,8 +29,28 @@ impl BatchHeader {
         put_varlong(&mut bytes, header_count);
         bytes.put_slice(record.headers.encoded());
 
+        self.seal(bytes, 1)
+    }
+
+    /// Joins ascending excerpts of one batch into one batch. Returns `None` if there are none, or one is no excerpt.
+    #[must_use]
+    pub fn join_excerpts(excerpts: &[Bytes]) -> Option<Bytes> {
+        let first = Self::parse(excerpts.first()?).ok()?;
+        let mut bytes = BytesMut::zeroed(HEADER_BYTES);
+        for excerpt in excerpts {
+            let header = Self::parse(excerpt).ok()?;
+            if header.record_count != 1 || header.attributes & COMPRESSION != 0 {
+                return None;
+            }
+            bytes.put_slice(&excerpt[HEADER_BYTES..]);
+        }
+        Some(first.seal(bytes, excerpts.len() as i32))
+    }
+
+    /// Writes this header into the room at the start of `bytes`, adjusted to the uncompressed records behind it.
+    fn seal(&self, mut bytes: BytesMut, record_count: i32) -> Bytes {
         let length = (bytes.len() - LENGTH_PREFIX_BYTES) as i32;
-        let mut header = Self { length, attributes: self.attributes & !COMPRESSION, record_count: 1, ..*self };
+        let mut header = Self { length, attributes: self.attributes & !COMPRESSION, record_count, ..*self };
         header.crc = header.crc_with(&bytes[HEADER_BYTES..]);
         bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
         bytes.freeze()
@@ -56,6 +76,13 @@ mod tests {
             builder.push(2_000, Some(b""), Some(b""));
             let sent = Batch::take(&mut builder.build().unwrap()).unwrap();
             let placed = Batch::take(&mut sent.placed(500, 3)).unwrap();
+
+            let all = records(&placed);
+            let excerpts = [&all[0], &all[2]].map(|record| placed.header().excerpt(record));
+            let joined = Batch::take(&mut BatchHeader::join_excerpts(&excerpts).unwrap()).unwrap();
+            joined.check_crc().unwrap();
+            assert_eq!(records(&joined), [all[0].clone(), all[2].clone()]);
+            assert_eq!(BatchHeader::join_excerpts(&[sent.placed(500, 3)]), None);
 
             for whole in [placed.with_log_append_time(9_000), placed] {
                 for record in records(&whole) {

@@ -8,6 +8,7 @@ use node_cluster::log::without_removed;
 use node_peer::rpc::streams::{ByteLimit, CallError, TakeRequest, WaiterId};
 
 use super::ShareGroupLeader;
+use crate::excerpts::cache::LogVersion;
 use crate::leases::retired;
 use crate::page::PAGE_MAX;
 use crate::proposals::{Result, TakeResult};
@@ -75,6 +76,7 @@ impl ShareGroupLeader {
 
         let fit = Some(ByteLimit { bytes: wanted.bytes, overhead: 0, is_strict: !wanted.at_least_one });
         for _ in 0..TAKES_MAX {
+            let version = LogVersion::of(&self.log.local);
             let take = TakeRequest { consumer: consumer.to_owned(), count: wanted.count.clamp(1, PAGE_MAX) };
             let TakeResult { page, acquired } =
                 self.log.proposals.take(which, take, fit, token, Some(waiter_id), wanted.is_exact).await?;
@@ -82,7 +84,9 @@ impl ShareGroupLeader {
                 let batches: Vec<Bytes> = acquired.batches.iter().map(|batch| batch.bytes.clone()).collect();
                 self.log.local.traffic().note_fetched(&batches, acquired.count());
                 self.log.records_read.fetch_add(acquired.count() as u64, Ordering::Relaxed);
-                let Acquired { batches, ranges } = acquired.cut();
+                let records = self.log.context.records();
+                let Acquired { batches, ranges } =
+                    acquired.cut(|stored, offsets| records.thinned(&version, stored, offsets));
                 let batches = without_removed(&self.log.local, batches).map_err(|_| CallError::Retry)?;
                 return Ok(Acquired { batches, ranges });
             }
