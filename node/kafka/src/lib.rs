@@ -28,6 +28,9 @@ use wire::kafka::{ApiKey, ErrorCode, Str};
 use sessions::{Bounds, Sessions};
 use share_sessions::ShareSessions;
 
+#[doc(hidden)]
+pub use oversized::without_records;
+
 mod answer;
 mod api;
 mod connection;

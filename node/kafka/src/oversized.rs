@@ -87,7 +87,11 @@ fn too_large(request: ProduceRequest, message: &str) -> ProduceResponse {
 }
 
 /// Reads a Produce request of `bytes` whose API key is already read. Returns its frame, with null records.
-async fn without_records(reader: impl AsyncBufRead + Unpin, bytes: usize) -> Result<Bytes, Error> {
+/// Public for its fuzz target, `node/fuzz/oversized.rs`.
+///
+/// # Errors
+/// The request is malformed, has too many partitions, or does not arrive.
+pub async fn without_records(reader: impl AsyncBufRead + Unpin, bytes: usize) -> Result<Bytes, Error> {
     let kept = (ApiKey::Produce as i16).to_be_bytes().to_vec();
     let input = reader.take(bytes.saturating_sub(kept.len()) as u64);
     let mut request = Skimmer { input, kept, is_flexible: false };
@@ -253,6 +257,18 @@ mod tests {
             let mut input = stream.as_slice();
             assert_eq!(without_records(&mut input, sent.len()).await.unwrap(), frame(version, None), "v{version}");
             assert_eq!(input, b"next");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_fuzz_seeds_are_valid_requests() {
+        let seeds: [&[u8]; 2] =
+            [include_bytes!("../../fuzz/seeds/produce-v3"), include_bytes!("../../fuzz/seeds/produce-v13")];
+        for seed in seeds {
+            let kept = without_records(seed, seed.len() + 2).await.unwrap();
+            assert_eq!(kept.len(), seed.len() + 2 - b"records".len());
+            let request = wire::kafka::frame::parse_request(kept).unwrap();
+            messages::decode_request::<ProduceRequest>(request.version, request.body).unwrap();
         }
     }
 

@@ -1,6 +1,8 @@
 //! What commands and logs show an operator while nodes are missing, down or misconfigured.
 
 use std::fs::Permissions;
+use std::io::Write;
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
@@ -24,6 +26,27 @@ fn the_log_and_its_filter_use_the_same_name_for_a_module() {
     let mut servers = Servers::new(1, &["log.level=error,node_server::run=info", "log.format=json"]);
     servers.start(1);
     logged(&mut servers, 1, r#""target":"node_server::run""#);
+}
+
+#[test]
+fn the_log_names_the_limit_that_a_client_has_reached() {
+    let mut servers = Servers::new(1, &["seeds=", "limits.partitions_max=3"]);
+    servers.start_all();
+    servers.ready_within(WAIT_TIMEOUT);
+    let kafka = servers.node(1).kafka();
+    let mut has_line = |words: &str| {
+        let log = servers.node(1).said(0);
+        log.lines().any(|line| line.contains("a limit was reached") && line.contains(words))
+    };
+
+    let created = flotilla(&["topic", "create", "wide", "--partitions", "4", "-b", &kafka.to_string()], "");
+    assert!(!created.status.success());
+    within(WAIT_TIMEOUT, "a line about the partitions", || has_line("limits.partitions_max"));
+
+    // The length and the API key of a Produce request of 101 MiB.
+    let mut client = TcpStream::connect(kafka).unwrap();
+    client.write_all(&[&(101_i32 << 20).to_be_bytes()[..], &[0, 0]].concat()).unwrap();
+    within(WAIT_TIMEOUT, "a line about the request", || has_line("limits.request_bytes_max"));
 }
 
 #[test]
