@@ -2,9 +2,9 @@
 //!
 //! Heartbeats only show that a process runs. They still arrive from a node whose disk hangs, whose port for inter-node
 //! traffic is blocked, or whose links drop large packets. Such a node has *failed*. Each node therefore measures how
-//! long it waits for its CPU and its disk (`delays`), and probes its links (`probes`). Twice a second, it combines
-//! these measurements with the reports of the other nodes (`survey`) and decides its verdict (`rules`). The readiness
-//! and health checks, `can-stop` and the client listeners act on that verdict.
+//! long it waits for its CPU and its disk (`delays`), and probes its links (`probes`, `overdue`). Twice a second, it
+//! combines these measurements with the reports of the other nodes (`survey`) and decides its verdict (`rules`). The
+//! readiness and health checks, `can-stop` and the client listeners act on that verdict.
 //!
 //! A node that has failed resigns its leaderships here. A node that is only slow transfers them like a drained node
 //! (`leadership::balancing`). Either happens only if a better leader exists. A failed node that can serve no replicated
@@ -12,6 +12,7 @@
 //! never affects what Raft commits.
 mod delays;
 mod outage;
+mod overdue;
 mod probes;
 mod rules;
 mod survey;
@@ -78,6 +79,7 @@ impl<'a> Judge<'a> {
             cpu_wait_percent: self.delays.cpu_percent(),
             disk_wait_percent: self.delays.disk_percent(),
             unreachable: self.probes.advance(&self.base.peers, router),
+            overdue: self.probes.overdue_responses(),
         };
         let survey = self.survey(own.clone());
 
@@ -110,6 +112,7 @@ impl<'a> Judge<'a> {
                 survey.reports.insert(node, report);
             }
         }
+        survey.weigh_overdue(self.probes.overdue_heartbeats());
         survey
     }
 

@@ -25,6 +25,8 @@ REMEDIES_LOGGED = ("this node is out of service", "transferring leaderships beca
 FAULT_SECONDS = 35
 # A client abandons a connection after this many seconds without a sign of life.
 CLIENT_TIMEOUT = 10
+# After any fault, the AMQP, Redis and NATS clients of the healthy nodes must resume within this many seconds.
+HEALTHY_STALL_MAX = 5
 
 
 @dataclass
@@ -65,9 +67,11 @@ class Result:
         if self.scenario in ("silent-death", "lost-rack") and stall.is_on_faulty_node:
             return 20 + CLIENT_TIMEOUT
         if self.scenario == "silent-death":
-            return (self.election_seconds or 0) + 1.5
+            return min((self.election_seconds or 0) + 1.5, HEALTHY_STALL_MAX)
         if self.scenario == "cut-link" and stall.protocol != "Kafka":
             return 3
+        if self.scenario in FAULTS and stall.protocol != "Kafka" and not stall.is_on_faulty_node:
+            return HEALTHY_STALL_MAX
         return 20
 
     def missed_targets(self) -> list[str]:

@@ -9,13 +9,15 @@ use futures::future::BoxFuture;
 use model::NodeId;
 use model::planted::{self, Bug};
 use node_base::router::{ProgressReport, Router};
-use node_peer::peer::Peers;
 use node_peer::peer::link::Failure;
 use node_peer::peer::messages::decode_progress;
+use node_peer::peer::{LARGE_PROBE_BYTES, Peers, SMALL_PROBE_BYTES};
 
-/// How many health checks (two per second) this node waits after another node's response before it tests that link
-/// again.
-const PAUSE_ROUNDS: u32 = 3;
+use super::ROUND_INTERVAL;
+use super::overdue::Wait;
+
+/// Each health check (two per second) sends a probe. To save traffic, only one in this many probes is large.
+const LARGE_PROBE_EVERY: u64 = 4;
 /// A node counts as unreachable after this many health checks (two per second) without a response to a probe.
 const UNREACHABLE_ROUNDS: u32 = 10;
 
@@ -28,6 +30,10 @@ struct Probe {
     /// requests on a connection that stays silent.
     in_flight: Option<BoxFuture<'static, Result<Bytes, Failure>>>,
     silent_rounds: u32,
+    /// Only a response advances to the next size of probe, so small probes cannot hide the loss of large ones.
+    responses: u64,
+    for_response: Wait,
+    for_heartbeat: Wait,
 }
 
 impl Probes {
@@ -41,6 +47,18 @@ impl Probes {
         }
         self.0.iter().filter(|(_, probe)| probe.silent_rounds >= UNREACHABLE_ROUNDS).map(|(node, _)| *node).collect()
     }
+
+    /// The nodes whose response to a probe is overdue, each with the number of health checks.
+    pub(super) fn overdue_responses(&self) -> BTreeMap<NodeId, u32> {
+        let waits = self.0.iter().map(|(node, probe)| (*node, probe.for_response.overdue_rounds()));
+        waits.filter(|(_, rounds)| *rounds > 0).collect()
+    }
+
+    /// The nodes whose heartbeats are overdue, each with the number of health checks.
+    pub(super) fn overdue_heartbeats(&self) -> BTreeMap<NodeId, u32> {
+        let waits = self.0.iter().map(|(node, probe)| (*node, probe.for_heartbeat.overdue_rounds()));
+        waits.filter(|(_, rounds)| *rounds > 0).collect()
+    }
 }
 
 impl Probe {
@@ -48,6 +66,7 @@ impl Probe {
         self.silent_rounds = self.silent_rounds.saturating_add(1);
         if let Some(report) = self.take_response() {
             self.silent_rounds = 0;
+            self.responses += 1;
             // Use the health report in the probe's response only if the node's heartbeats do not arrive, because they
             // carry a more recent one.
             if !router.is_alive(node) {
@@ -60,9 +79,14 @@ impl Probe {
             self.silent_rounds = 0;
         }
 
+        let ping = peers.round_trips.slowest(node, ROUND_INTERVAL);
+        self.for_response.advance(self.silent_rounds == 0, ping);
+        self.for_heartbeat.advance(router.is_alive(node) || planted::is(Bug::BlockedPortIgnored), ping);
+
         let is_connected = peers.format(node).is_some();
-        if is_connected && self.in_flight.is_none() && self.silent_rounds >= PAUSE_ROUNDS {
-            self.in_flight = Some(peers.probe(node));
+        if is_connected && self.in_flight.is_none() {
+            let is_large = self.responses.is_multiple_of(LARGE_PROBE_EVERY);
+            self.in_flight = Some(peers.probe(node, if is_large { LARGE_PROBE_BYTES } else { SMALL_PROBE_BYTES }));
         }
     }
 

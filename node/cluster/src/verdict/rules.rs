@@ -13,6 +13,8 @@ use super::survey::Survey;
 /// A network fault is confirmed only after several seconds, because the other nodes need that long to reconnect after
 /// this node restarts.
 const NETWORK: Hysteresis = Hysteresis { begin_rounds: 8, end_rounds: 2 };
+/// Stalled links need no further confirmation, because they have worked until a moment ago and still carry pings.
+const STALLED_NETWORK: Hysteresis = Hysteresis { begin_rounds: 1, ..NETWORK };
 const HUNG_DISK: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 4 };
 /// A slow node transfers its leaderships, and without that load it looks healthy at once. It must therefore stay fast
 /// for 20 seconds before it may lead again, or the leaderships would move back and forth.
@@ -50,10 +52,12 @@ impl Rules {
     pub(super) fn decide(&mut self, survey: &Survey, observation: Observation) -> Verdict {
         let one_more = |pair| (pair, self.unlinked_rounds.get(&pair).map_or(1, |rounds| rounds.saturating_add(1)));
         self.unlinked_rounds = survey.unlinked_pairs().into_iter().map(one_more).collect();
+        self.unlinked_rounds.extend(survey.stalled_pairs().into_iter().map(|pair| (pair, NETWORK.begin_rounds)));
         self.rounds_without_majority =
             if observation.heartbeats_reach_majority { 0 } else { self.rounds_without_majority.saturating_add(1) };
 
-        let network = self.network.update(network_fault(survey, observation), NETWORK);
+        let hysteresis = if survey.is_stalled_to_majority() { STALLED_NETWORK } else { NETWORK };
+        let network = self.network.update(network_fault(survey, observation), hysteresis);
         let hung_disk = self.hung_disk.update(observation.is_disk_hung.then_some(NodeFault::DiskHung), HUNG_DISK);
         let slowness = self.slowness.update(slowness(survey), SLOWNESS);
         let failure = hung_disk.or(network);
@@ -77,7 +81,7 @@ impl Rules {
     }
 
     /// Returns the pairs of running nodes between which the link has been broken, in either direction, for at least
-    /// four seconds.
+    /// four seconds, or is stalled in both directions.
     pub(super) fn failing_links(&self) -> BTreeSet<[NodeId; 2]> {
         let confirmed = self.unlinked_rounds.iter().filter(|(_, rounds)| **rounds >= NETWORK.begin_rounds);
         confirmed.map(|(pair, _)| *pair).collect()

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{GroupId, NodeId};
 use node_base::router::{NodeFault, ProgressReport};
 
+use super::overdue::STALLED_ROUNDS;
+
 pub(super) struct Survey {
     pub me: NodeId,
     /// The nodes from which a majority of the cluster is computed: all registered nodes, except those that are
@@ -15,6 +17,47 @@ pub(super) struct Survey {
 }
 
 impl Survey {
+    /// Adds the `heartbeats` that are overdue at this node, and lets overdue messages count as broken links if they
+    /// show that this node has failed. The doubtful links between other nodes then count as broken too, so that a
+    /// fault of all links moves no leader.
+    pub(super) fn weigh_overdue(&mut self, heartbeats: BTreeMap<NodeId, u32>) {
+        for (node, rounds) in heartbeats {
+            if let Some(report) = self.reports.get_mut(&node) {
+                let overdue = report.overdue.entry(self.me).or_default();
+                *overdue = rounds.max(*overdue);
+            }
+        }
+        if self.is_stalled_to_majority() {
+            for report in self.reports.values_mut() {
+                report.unreachable.extend(report.overdue.keys().copied());
+            }
+        }
+    }
+
+    /// Whether this node's links to a majority of the nodes are stalled in at least one direction. Packet loss can
+    /// stall one connection for a moment, but hardly several at once.
+    pub(super) fn is_stalled_to_majority(&self) -> bool {
+        self.has_majority(|node| self.is_stalled(self.me, node) || self.is_stalled(node, self.me))
+    }
+
+    /// Returns the pairs of nodes whose link is stalled in both directions, each with the lower id first.
+    pub(super) fn stalled_pairs(&self) -> BTreeSet<[NodeId; 2]> {
+        let mut pairs = BTreeSet::new();
+        for (&node, report) in &self.reports {
+            for &other in report.overdue.keys() {
+                if node < other && self.is_stalled(node, other) && self.is_stalled(other, node) {
+                    pairs.insert([node, other]);
+                }
+            }
+        }
+        pairs
+    }
+
+    fn is_stalled(&self, from: NodeId, to: NodeId) -> bool {
+        let overdue = self.reports.get(&from).and_then(|report| report.overdue.get(&to));
+        overdue.is_some_and(|rounds| *rounds >= STALLED_ROUNDS)
+    }
+
     pub(super) fn has_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         self.nodes.iter().filter(|node| counts(**node)).count() > self.nodes.len() / 2
     }

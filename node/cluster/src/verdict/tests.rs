@@ -1,5 +1,5 @@
 //! Tests when node 1 of a small cluster judges itself as slow, failed or unable to serve clients.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::{GroupId, NodeId};
@@ -7,6 +7,7 @@ use node_base::router::{NodeFault, ProgressReport, Verdict};
 use storage::WriteDelay;
 
 use super::delays::{Delays, SAMPLE_INTERVAL};
+use super::overdue::Wait;
 use super::rules::{Observation, Rules};
 use super::survey::Survey;
 
@@ -33,6 +34,78 @@ fn after_seconds(seconds: u32, rules: &mut Rules, survey: &Survey, observation: 
 
 fn lasting(survey: &Survey, observation: Observation) -> Verdict {
     after_seconds(60, &mut Rules::default(), survey, observation)
+}
+
+/// The health checks for which a message is overdue that has not arrived during `pings`, one for each check. The pings
+/// are in milliseconds. The previous message arrived when pings took 1 ms.
+fn overdue_rounds(pings: &[Option<u64>]) -> u32 {
+    let mut wait = Wait::default();
+    wait.advance(true, Some(Duration::from_millis(1)));
+    for ping in pings {
+        wait.advance(false, ping.map(Duration::from_millis));
+    }
+    wait.overdue_rounds()
+}
+
+/// Three nodes that answer all pings within 1 ms. For `rounds` health checks, the `probes` (from, to) have had no
+/// response, and node 1 has had no heartbeat of the nodes `unheard`.
+fn stalling(rounds: usize, probes: &[(u32, u32)], unheard: &[u32]) -> Survey {
+    let overdue = overdue_rounds(&[Some(1)].repeat(rounds));
+    let mut survey = survey(3, &[&[], &[], &[]]);
+    for &(from, to) in probes {
+        survey.reports.get_mut(&NodeId(from)).unwrap().overdue.insert(NodeId(to), overdue);
+    }
+    let heartbeats: BTreeMap<NodeId, u32> = unheard.iter().map(|node| (NodeId(*node), overdue)).collect();
+    survey.weigh_overdue(heartbeats);
+    survey
+}
+
+#[test]
+fn a_blocked_port_or_a_wrong_mtu_is_a_failure_with_a_successor_at_the_third_check() {
+    let check = |probes: &[(u32, u32)], unheard: &[u32], observation: Observation, fault: NodeFault| {
+        let mut rules = Rules::default();
+        let faults = [1, 2, 3].map(|rounds| rules.decide(&stalling(rounds, probes, unheard), observation).fault);
+        assert_eq!(faults, [None, None, Some(fault)]);
+        let successor = stalling(3, probes, unheard).successor(GroupId(0), &[1, 2, 3].map(NodeId), &BTreeSet::new());
+        assert_eq!(successor, Some(NodeId(2)));
+    };
+    check(&[], &[2, 3], ALONE, NodeFault::PeerPortBlocked);
+    check(&[(1, 2), (1, 3)], &[], STALLED, NodeFault::LargePacketsDropped);
+    check(&[(2, 1), (3, 1)], &[], STALLED, NodeFault::LargePacketsDropped);
+}
+
+#[test]
+fn one_stalled_link_is_no_fault_of_the_node_and_fails_only_if_both_ends_agree() {
+    let mut rules = Rules::default();
+    assert_eq!(after_seconds(9, &mut rules, &stalling(3, &[(1, 2)], &[]), WORKING), Verdict::default());
+    assert!(rules.failing_links().is_empty());
+    assert_eq!(rules.decide(&stalling(3, &[(1, 2), (2, 1)], &[]), WORKING), Verdict::default());
+    assert_eq!(rules.failing_links(), [[NodeId(1), NodeId(2)]].into());
+}
+
+#[test]
+fn the_first_node_to_notice_a_wrong_mtu_on_all_links_finds_no_successor() {
+    let mut everywhere = stalling(1, &[(2, 1), (2, 3), (3, 1), (3, 2)], &[]);
+    everywhere.reports.get_mut(&NodeId(1)).unwrap().overdue = [(NodeId(2), 3), (NodeId(3), 3)].into();
+    everywhere.weigh_overdue(BTreeMap::new());
+    assert!(everywhere.is_stalled_to_majority() && !everywhere.has_healthy_majority());
+    assert_eq!(everywhere.successor(GroupId(0), &[1, 2, 3].map(NodeId), &BTreeSet::new()), None);
+}
+
+#[test]
+fn congestion_a_cut_or_a_restart_makes_no_message_overdue() {
+    assert_eq!(overdue_rounds(&[Some(1); 3]), 3);
+    assert_eq!(overdue_rounds(&[Some(1), Some(250), Some(1), Some(1)]), 0, "a slow ping allows two more seconds");
+    assert_eq!(overdue_rounds(&[Some(700); 11]), 0, "a flooded link delays the pings too");
+    assert_eq!(overdue_rounds(&[Some(1), None, Some(1), Some(1), Some(1)]), 0, "the link was cut for a moment");
+    assert_eq!(overdue_rounds(&[Some(1), Some(1), Some(1), None]), 4, "a stalled link stays stalled");
+    assert_eq!(overdue_rounds(&[Some(1); 21]), 0, "the evidence is too old");
+
+    let mut never_arrived = Wait::default();
+    for _ in 0..5 {
+        never_arrived.advance(false, Some(Duration::from_millis(1)));
+    }
+    assert_eq!(never_arrived.overdue_rounds(), 0);
 }
 
 #[test]

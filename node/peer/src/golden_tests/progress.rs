@@ -7,8 +7,13 @@ use crate::peer::messages::{decode_progress, encode_progress};
 
 fn pin(golden: &mut Golden, name: &str, fault: &NodeFault) {
     let verdict = Verdict { fault: Some(*fault), is_out_of_service: true, disconnects_clients: true };
-    let report =
-        ProgressReport { verdict, cpu_wait_percent: 40, disk_wait_percent: 75, unreachable: [NodeId(2)].into() };
+    let report = ProgressReport {
+        verdict,
+        cpu_wait_percent: 40,
+        disk_wait_percent: 75,
+        unreachable: [NodeId(2)].into(),
+        ..ProgressReport::default()
+    };
     golden.value(name, &report, |report| encode_progress(report).to_vec(), decode_progress);
 }
 

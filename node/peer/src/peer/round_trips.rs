@@ -1,6 +1,7 @@
 //! Measures the round-trip time to each other node, with a ping that accompanies every heartbeat.
 //! The estimate is the shortest recent sample, which is the one that load on the two nodes has delayed least.
-//! It only decides how appends are batched (`log::linger`); no guarantee depends on it.
+//! It decides how appends are batched (`log::linger`). The slowest recent sample tells the node's verdict whether a
+//! link is congested. No guarantee depends on either.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -16,21 +17,39 @@ use super::frame::{Frame, Kind, Service};
 const SAMPLES: usize = 8;
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The recent samples of each node, newest first. A failed ping is `None`.
 #[derive(Default)]
-pub struct RoundTrips(RwLock<BTreeMap<NodeId, [Option<Duration>; SAMPLES]>>);
+pub struct RoundTrips(RwLock<BTreeMap<NodeId, Pings>>);
+
+/// The recent pings of one node.
+#[derive(Default)]
+struct Pings {
+    /// Newest first. A failed ping is `None`.
+    samples: [Option<Duration>; SAMPLES],
+    recorded_at: Option<Instant>,
+}
 
 impl RoundTrips {
     fn record(&self, node: NodeId, sample: Option<Duration>) {
         let mut nodes = self.0.write();
-        let samples = nodes.entry(node).or_default();
-        samples.rotate_right(1);
-        samples[0] = sample;
+        let pings = nodes.entry(node).or_default();
+        pings.samples.rotate_right(1);
+        pings.samples[0] = sample;
+        pings.recorded_at = Some(Instant::now());
     }
 
     /// The round-trip time to `node`; `None` for this node, and for a node that answers no pings.
     pub fn of_node(&self, node: NodeId) -> Option<Duration> {
-        self.0.read().get(&node)?.iter().flatten().min().copied()
+        self.0.read().get(&node)?.samples.iter().flatten().min().copied()
+    }
+
+    /// The slowest of the recent pings of `node`. `None` if one has failed, or if none was answered `within` this time.
+    pub fn slowest(&self, node: NodeId, within: Duration) -> Option<Duration> {
+        let nodes = self.0.read();
+        let pings = nodes.get(&node)?;
+        if pings.recorded_at?.elapsed() > within || pings.samples.contains(&None) {
+            return None;
+        }
+        pings.samples.iter().flatten().max().copied()
     }
 
     /// The time that a leader on this node needs to reach a majority of `voters`; zero if that is not known.
@@ -79,5 +98,23 @@ mod tests {
             round_trips.record(NodeId(2), None);
         }
         assert_eq!(round_trips.of_quorum(&voters(3)), FAR);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_slowest_ping_is_known_only_while_all_pings_are_answered() {
+        let round_trips = RoundTrips::default();
+        let slowest = || round_trips.slowest(NodeId(2), PING_TIMEOUT / 2);
+        for _ in 1..SAMPLES {
+            round_trips.record(NodeId(2), Some(NEAR));
+        }
+        assert_eq!(slowest(), None, "the link is too new");
+        round_trips.record(NodeId(2), Some(FAR));
+        assert_eq!(slowest(), Some(FAR));
+
+        tokio::time::advance(PING_TIMEOUT).await;
+        assert_eq!(slowest(), None, "the latest pings have not returned");
+        round_trips.record(NodeId(2), None);
+        round_trips.record(NodeId(2), Some(NEAR));
+        assert_eq!(slowest(), None, "a ping has failed");
     }
 }
