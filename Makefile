@@ -159,6 +159,7 @@ bench-headlines: $(if $(BINARY),,build)
 	@FLOTILLA_BINARY=$(abspath $(PACKED)) tests/bench/peers/headlines $(ARGS)
 
 # How long clients stall after network, disk and CPU faults, beside RabbitMQ and NATS. Needs root. ARGS=--help lists the options.
+# ARGS='--faults neighbors' measures only a healthy client beside one bad neighbor.
 # ARGS='--faults automation' measures only the automatic repair and balancing, which needs no other broker.
 bench-faults: $(if $(BINARY),,build)
 	@deploy/bootstrap $(if $(findstring --faults automation --,$(strip $(ARGS)) --),automation,faults)

@@ -17,13 +17,17 @@ EPMD_PORT = 4369
 
 
 class Cluster(ABC):
-    """Nodes are numbered from 1. Faults hit rack a. The last node is alone in its rack, so it has every log."""
+    """Nodes are numbered from 1. Faults hit rack a. The last node is alone in its rack, so it has every log.
+
+    Flotilla and RabbitMQ add `settings`, in their own syntax, to the configuration of each node.
+    """
 
     protocols: tuple[type[Connection], ...]
     peer_port: int
     version: str
 
-    def __init__(self, racks: str) -> None:
+    def __init__(self, racks: str, *settings: str) -> None:
+        self.settings = settings
         self.racks = dict(enumerate(racks, 1))
         self.hosts: dict[int, str] = {node: add_host(node) for node in self.racks}
         self.faulty = [node for node, rack in self.racks.items() if rack == "a"]
@@ -61,7 +65,8 @@ class Flotilla(Cluster):
         self.version = f"Flotilla {run(BINARY, '--version').split()[1]} (commit {programs.commit()})"
         ports = {protocol.name.lower(): protocol.port for protocol in self.protocols}
         ports |= {"admin": 9640, "peer": self.peer_port}
-        settings = ["insecure=true", "cluster.secret=the secret of this benchmark", f"amqp.users={USER}:{PASSWORD}"]
+        settings = ["insecure=true", "cluster.secret=the secret of this benchmark", f"amqp.users={USER}:{PASSWORD}",
+                    *self.settings]
         servers = Servers(self.site, *(f"--set={setting}" for setting in settings), ports=ports, env=os.environ)
         for node, rack in self.racks.items():
             servers.add(node, f"--set=rack={rack}")
@@ -110,7 +115,7 @@ class Rabbit(Cluster):
         # Erlang's busy waiting would take CPU time from the other nodes.
         env = {"ERL_AFLAGS": "-start_epmd false +sbwt none +sbwtdcpu none +sbwtdio none", "RABBITMQ_LOGS": "-"}
         servers = start_rabbit(self.site, package.prefix(), Amqp.port, self.peer_port, EPMD_PORT,
-                               f"default_user = {USER}", f"default_pass = {PASSWORD}", env=env)
+                               f"default_user = {USER}", f"default_pass = {PASSWORD}", *self.settings, env=env)
         self.processes = dict(enumerate(servers, 1))
         until("all nodes have started", lambda: self.count_logged("Server startup complete") == len(self.hosts))
 

@@ -10,6 +10,7 @@ import socket
 import threading
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -77,7 +78,8 @@ class Kafka(Connection):
         self.client: Any = None
         self.settings = {"bootstrap.servers": ",".join(f"{host}:{self.port}" for host in self.hosts),
                          "socket.timeout.ms": CLIENT_TIMEOUT * 1000, "error_cb": self.count_disconnect,
-                         "socket.connection.setup.timeout.ms": CONNECT_TIMEOUT * 1000}
+                         "socket.connection.setup.timeout.ms": CONNECT_TIMEOUT * 1000,
+                         "message.max.bytes": 20_000_000}
 
     def count_disconnect(self, error: confluent_kafka.KafkaError) -> None:
         if error.code() == confluent_kafka.KafkaError._TRANSPORT:
@@ -206,11 +208,13 @@ class JetStream(Connection):
 
 
 class Client(threading.Thread):
-    """A producer, or a consumer if it has any other role. It runs until the process exits."""
+    """A producer of messages with `sizes` in turn, or a consumer if it has any other role. It runs until the process
+    exits."""
 
-    def __init__(self, protocol: type[Connection], role: str, node: int, hosts: list[str]) -> None:
+    def __init__(self, protocol: type[Connection], role: str, node: int, hosts: list[str],
+                 sizes: Sequence[int] = (MESSAGE_BYTES,)) -> None:
         super().__init__(name=f"{protocol.name}-{role}-{node}", daemon=True)
-        self.protocol, self.role, self.node = protocol, role, node
+        self.protocol, self.role, self.node, self.sizes = protocol, role, node, sizes
         self.connection = protocol(hosts[node - 1:] + hosts[:node - 1], self.name)
         self.progress: list[float] = []
         self.messages: list[bytes] = []
@@ -228,7 +232,8 @@ class Client(threading.Thread):
 
     def step(self) -> None:
         if self.role == "producer":
-            body = f"{self.name}-{len(self.messages)} ".encode() + os.urandom(MESSAGE_BYTES)
+            number = len(self.messages)
+            body = f"{self.name}-{number} ".encode() + os.urandom(self.sizes[number % len(self.sizes)])
             self.connection.write(body)
             self.record(body)
             time.sleep(WRITE_INTERVAL)
