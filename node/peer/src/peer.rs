@@ -82,11 +82,8 @@ const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 const DEADLINE_EXTENSION: Duration = Duration::from_secs(5);
 /// Limits the extensions, because the responses on a busy link may all belong to other requests.
 const DEADLINE_EXTENSIONS_MAX: u32 = 60;
-/// A probe of this size fills an ordinary Ethernet frame, so it fails on a path whose MTU is wrongly 1,500 or less.
-pub const SMALL_PROBE_BYTES: usize = 2 << 10;
-/// A probe of this size fills a jumbo frame, so it fails on every path that drops full-size packets.
-pub const LARGE_PROBE_BYTES: usize = 9 << 10;
-static PROBE_PADDING: [u8; LARGE_PROBE_BYTES] = [0; LARGE_PROBE_BYTES];
+/// Makes a probe larger than a jumbo frame, so that it fails on a path that drops full-size packets.
+static PROBE_PADDING: [u8; 9 << 10] = [0; 9 << 10];
 
 /// The links to other nodes. A link is created on first use and never removed.
 pub struct Peers {
@@ -110,6 +107,15 @@ struct Pair {
     snapshot: OnceLock<Link>,
     subjects: OnceLock<Link>,
     probe: OnceLock<Link>,
+}
+
+/// The state of the requests to one node. Two samples show whether the requests make progress.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// The id of the oldest append that waits for its response.
+    pub oldest_append: Option<u64>,
+    /// How many requests of several packets have had a response, on the append, queue and snapshot lanes.
+    pub large_requests_answered: u64,
 }
 
 impl Peers {
@@ -246,10 +252,17 @@ impl Peers {
         links.get(&node).and_then(|pair| pair.subjects.get()).is_some_and(Link::is_up)
     }
 
-    /// Sends `to` a probe of up to [`LARGE_PROBE_BYTES`], and returns the result of its [`listener::Services::probe`].
-    /// The first call opens the connection, and probes fail as unreachable until that is up.
-    pub fn probe(&self, to: NodeId, bytes: usize) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let body = vec![Bytes::from_static(&PROBE_PADDING).slice(..bytes)];
+    pub fn traffic(&self, node: NodeId) -> Traffic {
+        let Some(pair) = self.links.lock().get(&node).cloned() else { return Traffic::default() };
+        let lanes = [Some(&pair.append), pair.queue.get(), pair.snapshot.get()];
+        let large_requests_answered = lanes.into_iter().flatten().map(Link::large_requests_answered).sum();
+        Traffic { oldest_append: pair.append.oldest_request(), large_requests_answered }
+    }
+
+    /// Sends a probe to `to`, and returns the result of its [`listener::Services::probe`]. The first call opens the
+    /// connection, and probes fail as unreachable until that is up.
+    pub fn probe(&self, to: NodeId) -> BoxFuture<'static, Result<Bytes, Failure>> {
+        let body = vec![Bytes::from_static(&PROBE_PADDING)];
         let request = Frame { kind: Kind::Request, service: Service::Probe, id: 0, group: 0, head: Bytes::new(), body };
         let pair = self.pair(to);
         let answer = pair.probe.get_or_init(|| self.link(to, hello::Lane::Probe)).request(request);

@@ -87,8 +87,8 @@ pub struct ProgressReport {
     /// The nodes that do not respond to the node's probes.
     #[serde(skip_serializing_if = "is_default")]
     pub unreachable: BTreeSet<NodeId>,
-    /// The nodes that answer the node's pings but not its probe, each with the number of health checks for which the
-    /// response has been overdue. Release 0.5.0 neither sends nor reads this field.
+    /// The nodes that answer the node's pings but not its probe or append, each with the number of health checks for
+    /// which the response has been overdue. Release 0.5.0 neither sends nor reads this field.
     #[serde(skip_serializing_if = "is_default")]
     pub overdue: BTreeMap<NodeId, u32>,
 }

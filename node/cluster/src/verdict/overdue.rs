@@ -8,13 +8,22 @@ use std::time::Duration;
 
 use super::ROUND_INTERVAL;
 
-/// A link is *stalled* once its message has been overdue for this many health checks. The other nodes report overdue
-/// probes after their first check, so a node knows in time whether their links are any better.
-pub(super) const STALLED_ROUNDS: u32 = 3;
+/// A link is *stalled* once its message has been overdue for this many health checks. The first of them makes all
+/// nodes send probes, and the rest leave time for their reports on whether their own links are any better.
+pub(super) const STALLED_ROUNDS: u32 = 4;
 /// A message becomes overdue only after this many times the duration of the slowest ping.
 const PINGS_PER_MESSAGE: u32 = 8;
 /// After this many health checks, the unanswered probes alone show a lasting fault, so no message counts as overdue.
 const ROUNDS_MAX: u32 = 20;
+
+/// What one health check knows of the next probe response or heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Message {
+    Arrived,
+    Missing,
+    /// No message is due, or other traffic shows that the link works.
+    NotNeeded,
+}
 
 /// The wait for the next probe response, or the next heartbeat, of one node.
 #[derive(Default)]
@@ -26,17 +35,15 @@ pub(super) struct Wait {
 
 impl Wait {
     /// Records one health check. `ping` is the slowest of the recent pings, or `None` if any of them has failed.
-    pub(super) fn advance(&mut self, has_arrived: bool, ping: Option<Duration>) {
-        if has_arrived {
-            *self = Self { rounds: 0, slowest_ping: ping };
-            return;
-        }
-
-        // A late ping does not clear a link that is known to be stalled, or the verdict would change back and forth.
-        if self.overdue_rounds() < STALLED_ROUNDS {
-            self.slowest_ping = self.slowest_ping.zip(ping).map(|(slowest, latest)| slowest.max(latest));
-        }
-        self.rounds = self.rounds.saturating_add(1);
+    pub(super) fn advance(&mut self, message: Message, ping: Option<Duration>) {
+        let slowest_ping = self.slowest_ping.zip(ping).map(|(slowest, latest)| slowest.max(latest));
+        *self = match message {
+            Message::Arrived => Self { rounds: 0, slowest_ping: ping },
+            Message::NotNeeded => Self { rounds: 0, slowest_ping },
+            // A late ping does not clear a stalled link, or the verdict would change back and forth.
+            Message::Missing if self.overdue_rounds() >= STALLED_ROUNDS => Self { rounds: self.rounds + 1, ..*self },
+            Message::Missing => Self { rounds: self.rounds.saturating_add(1), slowest_ping },
+        };
     }
 
     /// The number of health checks for which the message has been overdue, or 0.

@@ -1,6 +1,9 @@
 //! Tests the link to every other node with a request that is larger than one packet, which detects MTU problems. The
 //! response carries that node's report on its own health. A node whose port for inter-node traffic is blocked receives
 //! no heartbeats, so these responses are its only source of such reports.
+//!
+//! Probes are rare while all links work. An overdue response on any link, to a probe or to an append, makes every node
+//! test all its links at once.
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -11,13 +14,14 @@ use model::planted::{self, Bug};
 use node_base::router::{ProgressReport, Router};
 use node_peer::peer::link::Failure;
 use node_peer::peer::messages::decode_progress;
-use node_peer::peer::{LARGE_PROBE_BYTES, Peers, SMALL_PROBE_BYTES};
+use node_peer::peer::{Peers, Traffic};
 
 use super::ROUND_INTERVAL;
-use super::overdue::Wait;
+use super::overdue::{Message, Wait};
 
-/// Each health check (two per second) sends a probe. To save traffic, only one in this many probes is large.
-const LARGE_PROBE_EVERY: u64 = 4;
+/// How many health checks (two per second) this node waits after another node's response before it tests that link
+/// again, unless a response is overdue on any link.
+const PAUSE_ROUNDS: u32 = 3;
 /// A node counts as unreachable after this many health checks (two per second) without a response to a probe.
 const UNREACHABLE_ROUNDS: u32 = 10;
 
@@ -30,8 +34,8 @@ struct Probe {
     /// requests on a connection that stays silent.
     in_flight: Option<BoxFuture<'static, Result<Bytes, Failure>>>,
     silent_rounds: u32,
-    /// Only a response advances to the next size of probe, so small probes cannot hide the loss of large ones.
-    responses: u64,
+    /// The sample of the previous health check.
+    traffic: Traffic,
     for_response: Wait,
     for_heartbeat: Wait,
 }
@@ -43,12 +47,21 @@ impl Probes {
         let members: BTreeSet<NodeId> = peers.directory().members().iter().map(|member| member.node).collect();
         self.0.retain(|node, _| members.contains(node));
         for node in members.into_iter().filter(|node| *node != router.node()) {
-            self.0.entry(node).or_default().advance(node, peers, router);
+            self.0.entry(node).or_default().observe(node, peers, router);
+        }
+
+        let reports_overdue = |node| router.verdicts().report(node).is_some_and(|report| !report.overdue.is_empty());
+        let is_urgent = !self.overdue_responses().is_empty() || self.0.keys().copied().any(reports_overdue);
+        for (&node, probe) in &mut self.0 {
+            let is_connected = peers.format(node).is_some();
+            if is_connected && probe.in_flight.is_none() && (is_urgent || probe.silent_rounds >= PAUSE_ROUNDS) {
+                probe.in_flight = Some(peers.probe(node));
+            }
         }
         self.0.iter().filter(|(_, probe)| probe.silent_rounds >= UNREACHABLE_ROUNDS).map(|(node, _)| *node).collect()
     }
 
-    /// The nodes whose response to a probe is overdue, each with the number of health checks.
+    /// The nodes whose response is overdue, each with the number of health checks.
     pub(super) fn overdue_responses(&self) -> BTreeMap<NodeId, u32> {
         let waits = self.0.iter().map(|(node, probe)| (*node, probe.for_response.overdue_rounds()));
         waits.filter(|(_, rounds)| *rounds > 0).collect()
@@ -62,11 +75,10 @@ impl Probes {
 }
 
 impl Probe {
-    fn advance(&mut self, node: NodeId, peers: &Peers, router: &Router) {
+    fn observe(&mut self, node: NodeId, peers: &Peers, router: &Router) {
         self.silent_rounds = self.silent_rounds.saturating_add(1);
         if let Some(report) = self.take_response() {
             self.silent_rounds = 0;
-            self.responses += 1;
             // Use the health report in the probe's response only if the node's heartbeats do not arrive, because they
             // carry a more recent one.
             if !router.is_alive(node) {
@@ -80,13 +92,27 @@ impl Probe {
         }
 
         let ping = peers.round_trips.slowest(node, ROUND_INTERVAL);
-        self.for_response.advance(self.silent_rounds == 0, ping);
-        self.for_heartbeat.advance(router.is_alive(node) || planted::is(Bug::BlockedPortIgnored), ping);
+        let response = self.check_response(peers.traffic(node));
+        self.for_response.advance(response, ping);
+        let is_heard = router.is_alive(node) || planted::is(Bug::BlockedPortIgnored);
+        self.for_heartbeat.advance(if is_heard { Message::Arrived } else { Message::Missing }, ping);
+    }
 
-        let is_connected = peers.format(node).is_some();
-        if is_connected && self.in_flight.is_none() {
-            let is_large = self.responses.is_multiple_of(LARGE_PROBE_EVERY);
-            self.in_flight = Some(peers.probe(node, if is_large { LARGE_PROBE_BYTES } else { SMALL_PROBE_BYTES }));
+    /// An append that has waited since the previous health check counts as a missing response. If its cause is a slow
+    /// disk, the probe that follows is answered.
+    fn check_response(&mut self, traffic: Traffic) -> Message {
+        let previous = std::mem::replace(&mut self.traffic, traffic);
+        let is_append_late = traffic.oldest_append.is_some() && traffic.oldest_append == previous.oldest_append;
+        let is_awaited = is_append_late || self.in_flight.is_some() || self.silent_rounds > PAUSE_ROUNDS;
+        // A rate limit can drop the probes of a flooded link without delaying the pings.
+        let carries_large_requests = traffic.large_requests_answered > previous.large_requests_answered;
+
+        if self.silent_rounds == 0 {
+            Message::Arrived
+        } else if is_awaited && !carries_large_requests {
+            Message::Missing
+        } else {
+            Message::NotNeeded
         }
     }
 
@@ -94,5 +120,25 @@ impl Probe {
         let result = self.in_flight.as_mut()?.now_or_never()?;
         self.in_flight = None;
         decode_progress(&result.ok()?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_is_missing_if_a_probe_or_an_append_is_late_and_no_large_request_passes() {
+        let mut probe = Probe::default();
+        let mut check = |silent_rounds, oldest_append, large_requests_answered| {
+            probe.silent_rounds = silent_rounds;
+            probe.check_response(Traffic { oldest_append, large_requests_answered })
+        };
+        assert_eq!(check(1, None, 0), Message::NotNeeded);
+        assert_eq!(check(2, Some(7), 0), Message::NotNeeded, "the append may have just been sent");
+        assert_eq!(check(3, Some(7), 0), Message::Missing);
+        assert_eq!(check(0, Some(7), 0), Message::Arrived, "the append waits for a disk");
+        assert_eq!(check(PAUSE_ROUNDS + 1, None, 0), Message::Missing);
+        assert_eq!(check(PAUSE_ROUNDS + 2, None, 1), Message::NotNeeded);
     }
 }

@@ -13,7 +13,8 @@ use super::survey::Survey;
 /// A network fault is confirmed only after several seconds, because the other nodes need that long to reconnect after
 /// this node restarts.
 const NETWORK: Hysteresis = Hysteresis { begin_rounds: 8, end_rounds: 2 };
-/// Stalled links need no further confirmation, because they have worked until a moment ago and still carry pings.
+/// Stalled links have worked until a moment ago and still carry pings, so the node gives up its leaderships at once. It
+/// keeps its clients until the fault is confirmed like any other.
 const STALLED_NETWORK: Hysteresis = Hysteresis { begin_rounds: 1, ..NETWORK };
 const HUNG_DISK: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 4 };
 /// A slow node transfers its leaderships, and without that load it looks healthy at once. It must therefore stay fast
@@ -40,6 +41,7 @@ pub(super) struct Observation {
 #[derive(Default)]
 pub(super) struct Rules {
     network: ConfirmedFault,
+    stalled_network: ConfirmedFault,
     hung_disk: ConfirmedFault,
     slowness: ConfirmedFault,
     outage: ConfirmedFault,
@@ -52,12 +54,13 @@ impl Rules {
     pub(super) fn decide(&mut self, survey: &Survey, observation: Observation) -> Verdict {
         let one_more = |pair| (pair, self.unlinked_rounds.get(&pair).map_or(1, |rounds| rounds.saturating_add(1)));
         self.unlinked_rounds = survey.unlinked_pairs().into_iter().map(one_more).collect();
-        self.unlinked_rounds.extend(survey.stalled_pairs().into_iter().map(|pair| (pair, NETWORK.begin_rounds)));
+        self.unlinked_rounds.extend(survey.stalled_pair().map(|pair| (pair, NETWORK.begin_rounds)));
         self.rounds_without_majority =
             if observation.heartbeats_reach_majority { 0 } else { self.rounds_without_majority.saturating_add(1) };
 
-        let hysteresis = if survey.is_stalled_to_majority() { STALLED_NETWORK } else { NETWORK };
-        let network = self.network.update(network_fault(survey, observation), hysteresis);
+        let observed = network_fault(survey, observation);
+        let network = self.network.update(observed, NETWORK);
+        let stall = self.stalled_network.update(observed.filter(|_| survey.is_stalled_to_majority()), STALLED_NETWORK);
         let hung_disk = self.hung_disk.update(observation.is_disk_hung.then_some(NodeFault::DiskHung), HUNG_DISK);
         let slowness = self.slowness.update(slowness(survey), SLOWNESS);
         let failure = hung_disk.or(network);
@@ -77,7 +80,8 @@ impl Rules {
         let outage = failure.filter(|_| serves_nothing && (is_isolated || survey.has_healthy_majority()));
         let may_be_shared = is_disk_unusable && !is_isolated && !has_faster_majority(survey, NodeFault::DiskSlow);
         let outage = self.outage.update(outage, if may_be_shared { OUTAGE_AMONG_SLOW_NODES } else { OUTAGE });
-        Verdict { fault: outage.or(failure).or(slowness), is_out_of_service: outage.is_some(), ..Verdict::default() }
+        let fault = outage.or(failure).or(stall).or(slowness);
+        Verdict { fault, is_out_of_service: outage.is_some(), ..Verdict::default() }
     }
 
     /// Returns the pairs of running nodes between which the link has been broken, in either direction, for at least

@@ -40,17 +40,15 @@ impl Survey {
         self.has_majority(|node| self.is_stalled(self.me, node) || self.is_stalled(node, self.me))
     }
 
-    /// Returns the pairs of nodes whose link is stalled in both directions, each with the lower id first.
-    pub(super) fn stalled_pairs(&self) -> BTreeSet<[NodeId; 2]> {
-        let mut pairs = BTreeSet::new();
+    /// Returns the two nodes whose link is stalled in both directions, the lower id first. Returns `None` if messages
+    /// are overdue on another link too, because the fault may be that of a node, or of all links.
+    pub(super) fn stalled_pair(&self) -> Option<[NodeId; 2]> {
+        let mut doubtful = BTreeSet::new();
         for (&node, report) in &self.reports {
-            for &other in report.overdue.keys() {
-                if node < other && self.is_stalled(node, other) && self.is_stalled(other, node) {
-                    pairs.insert([node, other]);
-                }
-            }
+            doubtful.extend(report.overdue.keys().map(|&other| [node.min(other), node.max(other)]));
         }
-        pairs
+        let [one, other] = doubtful.pop_first()?;
+        (doubtful.is_empty() && self.is_stalled(one, other) && self.is_stalled(other, one)).then_some([one, other])
     }
 
     fn is_stalled(&self, from: NodeId, to: NodeId) -> bool {

@@ -7,7 +7,7 @@ use node_base::router::{NodeFault, ProgressReport, Verdict};
 use storage::WriteDelay;
 
 use super::delays::{Delays, SAMPLE_INTERVAL};
-use super::overdue::Wait;
+use super::overdue::{Message, Wait};
 use super::rules::{Observation, Rules};
 use super::survey::Survey;
 
@@ -40,9 +40,9 @@ fn lasting(survey: &Survey, observation: Observation) -> Verdict {
 /// are in milliseconds. The previous message arrived when pings took 1 ms.
 fn overdue_rounds(pings: &[Option<u64>]) -> u32 {
     let mut wait = Wait::default();
-    wait.advance(true, Some(Duration::from_millis(1)));
+    wait.advance(Message::Arrived, Some(Duration::from_millis(1)));
     for ping in pings {
-        wait.advance(false, ping.map(Duration::from_millis));
+        wait.advance(Message::Missing, ping.map(Duration::from_millis));
     }
     wait.overdue_rounds()
 }
@@ -61,13 +61,16 @@ fn stalling(rounds: usize, probes: &[(u32, u32)], unheard: &[u32]) -> Survey {
 }
 
 #[test]
-fn a_blocked_port_or_a_wrong_mtu_is_a_failure_with_a_successor_at_the_third_check() {
+fn a_blocked_port_or_a_wrong_mtu_moves_the_leaders_at_the_fourth_check_and_the_clients_later() {
     let check = |probes: &[(u32, u32)], unheard: &[u32], observation: Observation, fault: NodeFault| {
         let mut rules = Rules::default();
-        let faults = [1, 2, 3].map(|rounds| rules.decide(&stalling(rounds, probes, unheard), observation).fault);
-        assert_eq!(faults, [None, None, Some(fault)]);
-        let successor = stalling(3, probes, unheard).successor(GroupId(0), &[1, 2, 3].map(NodeId), &BTreeSet::new());
-        assert_eq!(successor, Some(NodeId(2)));
+        let faults = [1, 2, 3, 4].map(|rounds| rules.decide(&stalling(rounds, probes, unheard), observation).fault);
+        assert_eq!(faults, [None, None, None, Some(fault)]);
+
+        let stalled = stalling(4, probes, unheard);
+        assert_eq!(stalled.successor(GroupId(0), &[1, 2, 3].map(NodeId), &BTreeSet::new()), Some(NodeId(2)));
+        assert_eq!(after_seconds(4, &mut rules, &stalled, observation).outage(), None);
+        assert_eq!(after_seconds(1, &mut rules, &stalled, observation).outage(), Some(fault));
     };
     check(&[], &[2, 3], ALONE, NodeFault::PeerPortBlocked);
     check(&[(1, 2), (1, 3)], &[], STALLED, NodeFault::LargePacketsDropped);
@@ -77,19 +80,21 @@ fn a_blocked_port_or_a_wrong_mtu_is_a_failure_with_a_successor_at_the_third_chec
 #[test]
 fn one_stalled_link_is_no_fault_of_the_node_and_fails_only_if_both_ends_agree() {
     let mut rules = Rules::default();
-    assert_eq!(after_seconds(9, &mut rules, &stalling(3, &[(1, 2)], &[]), WORKING), Verdict::default());
+    assert_eq!(after_seconds(9, &mut rules, &stalling(4, &[(1, 2)], &[]), WORKING), Verdict::default());
     assert!(rules.failing_links().is_empty());
-    assert_eq!(rules.decide(&stalling(3, &[(1, 2), (2, 1)], &[]), WORKING), Verdict::default());
+    assert_eq!(rules.decide(&stalling(4, &[(1, 2), (2, 1)], &[]), WORKING), Verdict::default());
     assert_eq!(rules.failing_links(), [[NodeId(1), NodeId(2)]].into());
 }
 
 #[test]
-fn the_first_node_to_notice_a_wrong_mtu_on_all_links_finds_no_successor() {
-    let mut everywhere = stalling(1, &[(2, 1), (2, 3), (3, 1), (3, 2)], &[]);
-    everywhere.reports.get_mut(&NodeId(1)).unwrap().overdue = [(NodeId(2), 3), (NodeId(3), 3)].into();
+fn the_first_nodes_to_notice_a_wrong_mtu_on_all_links_move_no_leader() {
+    let mut everywhere = stalling(1, &[(2, 3), (3, 1), (3, 2)], &[]);
+    everywhere.reports.get_mut(&NodeId(1)).unwrap().overdue = [(NodeId(2), 4), (NodeId(3), 4)].into();
+    everywhere.reports.get_mut(&NodeId(2)).unwrap().overdue.insert(NodeId(1), 4);
     everywhere.weigh_overdue(BTreeMap::new());
     assert!(everywhere.is_stalled_to_majority() && !everywhere.has_healthy_majority());
     assert_eq!(everywhere.successor(GroupId(0), &[1, 2, 3].map(NodeId), &BTreeSet::new()), None);
+    assert_eq!(everywhere.stalled_pair(), None);
 }
 
 #[test]
@@ -98,12 +103,12 @@ fn congestion_a_cut_or_a_restart_makes_no_message_overdue() {
     assert_eq!(overdue_rounds(&[Some(1), Some(250), Some(1), Some(1)]), 0, "a slow ping allows two more seconds");
     assert_eq!(overdue_rounds(&[Some(700); 11]), 0, "a flooded link delays the pings too");
     assert_eq!(overdue_rounds(&[Some(1), None, Some(1), Some(1), Some(1)]), 0, "the link was cut for a moment");
-    assert_eq!(overdue_rounds(&[Some(1), Some(1), Some(1), None]), 4, "a stalled link stays stalled");
+    assert_eq!(overdue_rounds(&[Some(1), Some(1), Some(1), Some(1), None]), 5, "a stalled link stays stalled");
     assert_eq!(overdue_rounds(&[Some(1); 21]), 0, "the evidence is too old");
 
     let mut never_arrived = Wait::default();
-    for _ in 0..5 {
-        never_arrived.advance(false, Some(Duration::from_millis(1)));
+    for message in [Message::NotNeeded, Message::Missing, Message::Missing] {
+        never_arrived.advance(message, Some(Duration::from_millis(1)));
     }
     assert_eq!(never_arrived.overdue_rounds(), 0);
 }

@@ -74,6 +74,8 @@ struct State {
     queued_bytes: AtomicUsize,
     /// How many responses have arrived only in part, at most one on each connection.
     partial_responses: AtomicUsize,
+    /// How many requests above `SMALL_REQUEST_BYTES_MAX` have had a response.
+    large_requests_answered: AtomicU64,
     /// The bytes that remain of `MAIN_WINDOW_BYTES`.
     main_window: Arc<Semaphore>,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Frame, Failure>>>>,
@@ -135,6 +137,7 @@ impl Link {
             next_id: AtomicU64::new(1),
             queued_bytes: AtomicUsize::new(0),
             partial_responses: AtomicUsize::new(0),
+            large_requests_answered: AtomicU64::new(0),
             main_window: Arc::new(Semaphore::new(MAIN_WINDOW_BYTES)),
             waiting: Mutex::default(),
             last_error: Mutex::new("not connected yet".to_owned()),
@@ -160,6 +163,15 @@ impl Link {
     /// Whether a response is arriving. If its bytes stop, the connection is closed within seconds.
     pub(super) fn is_receiving(&self) -> bool {
         self.state.partial_responses.load(Ordering::Relaxed) > 0
+    }
+
+    /// The id of the oldest request that waits for its response.
+    pub(super) fn oldest_request(&self) -> Option<u64> {
+        self.state.waiting.lock().keys().next().copied()
+    }
+
+    pub(super) fn large_requests_answered(&self) -> u64 {
+        self.state.large_requests_answered.load(Ordering::Relaxed)
     }
 
     /// When the other node last refused a TCP connection.
@@ -204,7 +216,11 @@ impl Link {
         async move {
             let _until_answered = window;
             queued?;
-            receiver.await.unwrap_or_else(|_| Err(Failure::Broken(forget.state.last_error())))
+            let response = receiver.await.unwrap_or_else(|_| Err(Failure::Broken(forget.state.last_error())));
+            if !is_small && response.is_ok() {
+                forget.state.large_requests_answered.fetch_add(1, Ordering::Relaxed);
+            }
+            response
         }
     }
 

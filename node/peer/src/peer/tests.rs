@@ -312,12 +312,14 @@ async fn a_connection_without_requests_is_dropped_when_one_direction_fails() {
 async fn this_build_and_the_previous_release_get_probe_and_bulk_connections() {
     for formats in [Formats::OURS, Formats::PREVIOUS] {
         let nodes = TwoNodes::connect(formats).await;
-        nodes.peers.probe(OTHER, LARGE_PROBE_BYTES).await.expect_err("the first probe only opens the lane");
+        nodes.peers.probe(OTHER).await.expect_err("the first probe only opens the lane");
         sleep(20 * SECOND).await;
 
-        assert_eq!(nodes.peers.probe(OTHER, LARGE_PROBE_BYTES).await, Ok(Bytes::from_static(b"verdict")));
+        assert_eq!(nodes.peers.probe(OTHER).await, Ok(Bytes::from_static(b"verdict")));
         nodes.send(1, 200_000).await.unwrap();
         assert_eq!(nodes.net.connections.load(Ordering::Relaxed), 6);
+        nodes.send(1, 100).await.unwrap();
+        assert_eq!(nodes.peers.traffic(OTHER).large_requests_answered, 1, "probes and small requests do not count");
     }
 }
 
