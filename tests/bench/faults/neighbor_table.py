@@ -19,6 +19,11 @@ PROTOCOLS = {"kafka": "Kafka", "amqp": "AMQP", "redis": "Redis", "nats": "NATS"}
 COLUMNS = [*(("flotilla", protocol) for protocol in PROTOCOLS), ("rabbitmq", "amqp")]
 MEMORY_MIB = 512
 WAIT_SECONDS_MAX = 1
+LEGEND = """\
+Each cell shows the **longest wait, and the peak resident memory of each running node in MiB**. The sign `>` means that
+the message was still waiting when the measurement ended.
+
+"""
 
 
 @dataclass
@@ -89,8 +94,11 @@ def write_page(file: Path) -> None:
     """Writes the manual's table from the latest result of each cell that has a standard size."""
     measured = [Cell(**json.loads(line)) for line in file.read_text().splitlines()]
     cells = list({cell.position(): cell for cell in measured if cell.size in NEIGHBORS[cell.neighbor]}.values())
+    if not cells:
+        return
+
     run = (f"1 round of at least {min(cell.seconds for cell in cells)} s, "
            f"load average up to {max(cell.load_average for cell in cells):.1f}")
     conditions = {"Run": run, "Machine": "; ".join(sorted({cell.machine for cell in cells})),
                   "Versions": ", ".join(sorted({cell.version for cell in cells}))}
-    tables.replace("neighbors", grid(cells) + tables.bullets(conditions))
+    tables.replace("neighbors", LEGEND + grid(cells) + tables.bullets(conditions))

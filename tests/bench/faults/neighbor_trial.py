@@ -27,6 +27,8 @@ WAIT_TIMEOUT = 400
 MESSAGE_SIZES = [*[2_000, 10_000, 100_000] * 6, 3_000_000]
 # The time that the other nodes get to notice that the offline log's node is down.
 NOTICE_SECONDS = 2
+# Enough for 1,000 connections or queues. Erlang allocates memory for each allowed file, and some hard limits are huge.
+OPEN_FILES = 20_000
 
 
 def start_cluster(system: str) -> Cluster:
@@ -97,7 +99,7 @@ def resident_mib(cluster: Cluster, field: str) -> list[int]:
 def main(system: str, protocol: str, name: str, size: int, seconds: int) -> None:
     isolate()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(OPEN_FILES, files_max), files_max))
     cluster = start_cluster(system)
     is_offline = name == "offline-publishers"
     create_log(cluster, protocol, is_offline)
