@@ -17,6 +17,10 @@ use super::pool::{Balance, Bytes, Holder, Need, Pool, SMALL_BYTES};
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A stalled holder is displaced when another has waited for this long. It also checks at this interval.
 const STARVATION_TIMEOUT: Duration = Duration::from_millis(250);
+/// [`Account::take_some`] gets at least this fraction of the account's part, so that concurrent reads stay efficient.
+const SOME_PARTS: usize = 16;
+/// The least that [`Account::take_some`] gets. It fits into the part of a share that is kept for small holders.
+const SOME_BYTES_MIN: usize = SMALL_BYTES / 2;
 
 /// What one holder has of one share. Clones count together.
 #[derive(Clone)]
@@ -60,6 +64,21 @@ impl Account {
         self.part().saturating_sub(self.held())
     }
 
+    /// The bytes of the share that nobody holds.
+    pub fn free(&self) -> usize {
+        self.0.pool.free_bytes()
+    }
+
+    /// Whether the half of the share that serves reading ahead is used up.
+    pub fn is_crowded(&self) -> bool {
+        self.free() < self.capacity() / 2
+    }
+
+    /// Whether a message of `bytes` is in the way of others, so that it should not wait for an offline log.
+    pub fn is_crowded_by(&self, bytes: usize) -> bool {
+        bytes > SMALL_BYTES && self.is_crowded()
+    }
+
     /// Waits for memory for the next message. An account that holds bytes reads ahead: it gets more only within its
     /// [`Self::part`], and otherwise waits for its own charges to end. If these depend on the message, use
     /// [`Charge::grow`].
@@ -77,6 +96,18 @@ impl Account {
     /// Like [`Self::take`], but does not wait, and never uses the overdraft.
     pub fn try_take(&self, bytes: usize) -> Option<Charge> {
         self.0.pool.try_take(&self.0.balance, bytes, self.need()).map(|bytes| self.hold(bytes))
+    }
+
+    /// Waits for memory for a read of up to `bytes`, which can also do with less. The charge shrinks as the share
+    /// fills. Never waits for the account's own charges.
+    pub async fn take_some(&self, bytes: usize) -> Charge {
+        let part = self.part();
+        let bytes = bytes.min(part.saturating_sub(self.held()).max(part / SOME_PARTS).max(SOME_BYTES_MIN));
+        let mut charge = self.charge(0);
+        if !charge.try_cover(bytes) {
+            charge.grow(bytes.min(SOME_BYTES_MIN)).await;
+        }
+        charge
     }
 
     /// Counts bytes that exist already, without asking. The caller must bound them, usually by [`Self::room`].
@@ -144,6 +175,29 @@ impl Charge {
         self.bytes.total()
     }
 
+    pub fn account(&self) -> &Account {
+        &self.account
+    }
+
+    /// Grows the charge to at least `bytes`, if that needs neither a wait nor the overdraft.
+    pub fn try_cover(&mut self, bytes: usize) -> bool {
+        let missing = bytes.saturating_sub(self.bytes());
+        if missing == 0 {
+            return true;
+        }
+        let Registered { pool, balance, .. } = &*self.account.0;
+        let Some(more) = pool.try_take(balance, missing, Need::Essential) else { return false };
+        self.bytes.within += more.within;
+        true
+    }
+
+    /// Gives everything back, and waits for `bytes`. For a read that did not fit, and is dropped and repeated.
+    pub async fn retake(&mut self, bytes: usize) {
+        self.shrink_to(0);
+        self.growing_since = None;
+        self.grow(bytes).await;
+    }
+
     /// Waits for more bytes without which this charge cannot end, such as the next part of a message. A charge that
     /// grows for long, or whose account holds a quarter of the share, is confined to the first half of the share. The
     /// charge with the overdraft grows without waiting, so the caller must bound the size of one charge.
@@ -177,6 +231,15 @@ impl Charge {
         let more = std::mem::take(&mut other.bytes);
         self.bytes.within += more.within;
         self.bytes.overdrawn += more.overdrawn;
+    }
+
+    /// Moves up to `bytes` into a new charge, the overdraft last.
+    pub fn split(&mut self, bytes: usize) -> Self {
+        let within = bytes.min(self.bytes.within);
+        let moved = Bytes { within, overdrawn: (bytes - within).min(self.bytes.overdrawn) };
+        self.bytes.within -= moved.within;
+        self.bytes.overdrawn -= moved.overdrawn;
+        self.account.hold(moved)
     }
 
     /// Gives back what the charge holds beyond `bytes`, the overdraft first.

@@ -72,7 +72,7 @@ pub(super) struct Balance {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Bytes {
     pub(super) within: usize,
-    /// Above zero for at most one charge of a pool.
+    /// Above zero for at most one charge of a pool, or for the parts that it was split into.
     pub(super) overdrawn: usize,
 }
 
@@ -156,6 +156,10 @@ impl Pool {
         let free = self.free(&self.state.lock());
         let in_first_half = free.saturating_sub(self.capacity / 2) / self.parts;
         in_first_half.max(free.saturating_sub(self.capacity / 8) / CROWDED_PARTS)
+    }
+
+    pub(super) fn free_bytes(&self) -> usize {
+        self.free(&self.state.lock())
     }
 
     fn free(&self, state: &State) -> usize {

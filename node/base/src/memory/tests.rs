@@ -139,6 +139,30 @@ async fn a_stalled_holder_is_displaced_only_while_another_waits() {
     assert!(timeout(minute, frozen.displaced()).await.is_ok());
 }
 
+#[tokio::test]
+async fn reads_get_less_as_stalled_readers_fill_the_share() {
+    let memory = memory();
+    let held: Vec<_> = (0..1_000).map(|_| at_once(client(&memory).take_some(50 * MIB)).unwrap()).collect();
+    assert_eq!(held[0].bytes(), 4 * MIB);
+    assert!(held[999].bytes() < 16 << 10);
+    assert!(client(&memory).charge(0).try_cover(MIB));
+}
+
+#[tokio::test]
+async fn a_read_that_is_repeated_keeps_the_overdraft_until_its_last_part_ends() {
+    let memory = memory();
+    let mut read = client(&memory).take_some(MIB).await;
+    assert!(!read.try_cover(100 * MIB));
+    read.retake(100 * MIB).await;
+    let part = read.split(60 * MIB);
+    drop(read);
+    assert_eq!(used(&memory), 60 * MIB);
+    assert!(at_once(client(&memory).take(100 * MIB)).is_none());
+
+    drop(part);
+    assert!(at_once(client(&memory).take(100 * MIB)).is_some());
+}
+
 #[test]
 fn usage_names_the_largest_holder_first() {
     let memory = memory();
