@@ -1,5 +1,6 @@
-//! Bounds the memory of many requests at once: large bodies share a budget, and the routes with large responses take
-//! turns. A request waits before its body is read, and keeps its turn until the client has taken the response.
+//! Bounds the memory of many requests at once: large bodies are charged to the node's budget, and the routes with large
+//! responses take turns. A request waits before its body is read, and keeps its turn until the client has taken the
+//! response.
 //! Invariant: a small request to any other route, such as a probe, never waits.
 
 use std::sync::Arc;
@@ -10,24 +11,26 @@ use axum::http::{Method, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures::stream;
+use node_base::memory::{Account, Holder, Memory, Share};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::listener::Peer;
 
 /// A body up to this size needs no budget.
 const SMALL_BYTES: u64 = 16 << 10;
-/// A body counts this many times for its parsed form, up to `SHARE_MAX`.
+/// A body counts this many times for its parsed form.
 const BODY_WEIGHT: u64 = 16;
-/// The share of a body of unknown length, and the largest.
-const SHARE_MAX: u64 = 32 << 20;
-const BODIES_BYTES: usize = 2 * SHARE_MAX as usize + (4 << 20);
+/// A body counts at most this fraction of the memory for requests. A second such body then needs the overdraft, so two
+/// are read at a time, and clients can still read ahead.
+const BODY_PARTS: usize = 3;
 /// Responses of each large kind that exist at a time.
 const TURNS: usize = 2;
 /// The connection copies what it sends, so it gets a response in pieces.
 const PIECE_BYTES: usize = 64 << 10;
 
 pub struct Budget {
-    bodies: Semaphore,
+    bodies: Account,
+    responses: Account,
     /// The turns of responses with the bodies of messages.
     messages: Arc<Semaphore>,
     /// The turns of responses with all bindings, or with other large parts of the metadata.
@@ -36,14 +39,19 @@ pub struct Budget {
     jetstream: Arc<Semaphore>,
 }
 
-impl Default for Budget {
-    fn default() -> Self {
-        let turns = || Arc::new(Semaphore::new(TURNS));
-        Self { bodies: Semaphore::new(BODIES_BYTES), messages: turns(), bindings: turns(), jetstream: turns() }
-    }
-}
-
 impl Budget {
+    pub fn new(memory: &Memory) -> Self {
+        let account = |share| memory.account(share, Holder::Task("admin API"));
+        let turns = || Arc::new(Semaphore::new(TURNS));
+        Self {
+            bodies: account(Share::Requests),
+            responses: account(Share::Responses),
+            messages: turns(),
+            bindings: turns(),
+            jetstream: turns(),
+        }
+    }
+
     fn turns_of(&self, request: &Request) -> Option<Arc<Semaphore>> {
         match request.extensions().get::<MatchedPath>()?.as_str() {
             "/v1/queues/{queue}/messages" | "/api/queues/{vhost}/{name}/get" => Some(self.messages.clone()),
@@ -65,16 +73,17 @@ pub async fn take_turn(budget: &Budget, peer: &Peer, request: Request, next: Nex
     }
 
     let length = declared_length(&request);
-    let mut share = None;
+    let mut charge = budget.bodies.charge(0);
     if length > SMALL_BYTES {
-        let bytes = length.saturating_mul(BODY_WEIGHT).min(SHARE_MAX) as u32;
-        share = peer.without_deadline(budget.bodies.acquire_many(bytes)).await.ok();
+        let bytes_max = budget.bodies.capacity() / BODY_PARTS;
+        let bytes = length.saturating_mul(BODY_WEIGHT).min(bytes_max as u64) as usize;
+        peer.without_deadline(charge.grow(bytes)).await;
     }
 
     let response = next.run(request).await;
-    drop(share);
+    drop(charge);
     match turn {
-        Some(turn) => in_pieces(response, turn).await,
+        Some(turn) => in_pieces(response, turn, &budget.responses).await,
         None => response,
     }
 }
@@ -82,20 +91,21 @@ pub async fn take_turn(budget: &Budget, peer: &Peer, request: Request, next: Nex
 /// The length of a request's body. Its `size_hint` does not survive the layers that wrap it.
 fn declared_length(request: &Request) -> u64 {
     if request.headers().contains_key(header::TRANSFER_ENCODING) {
-        return SHARE_MAX;
+        return u64::MAX;
     }
     let length = request.headers().get(header::CONTENT_LENGTH);
     length.and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(0)
 }
 
 /// Makes a response that keeps `turn` until its last piece is sent, or its connection ends.
-async fn in_pieces(response: Response, turn: OwnedSemaphorePermit) -> Response {
+async fn in_pieces(response: Response, turn: OwnedSemaphorePermit, account: &Account) -> Response {
     let (mut head, body) = response.into_parts();
     let mut rest = to_bytes(body, usize::MAX).await.unwrap_or_default();
     head.headers.insert(header::CONTENT_LENGTH, rest.len().into());
+    let charge = account.charge(rest.len());
 
     let pieces = std::iter::from_fn(move || {
-        let _owned_by_the_body = &turn;
+        let _owned_by_the_body = (&turn, &charge);
         let piece = rest.split_to(rest.len().min(PIECE_BYTES));
         if piece.is_empty() { None } else { Some(std::io::Result::Ok(piece)) }
     });

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
+use node_base::memory::Memory;
 use node_cluster::access::{
     Access, AccessError, AccessKind, Caller, PasswordSource, Principal, RequiredAccess, await_start,
 };
@@ -34,8 +35,8 @@ pub struct Guard {
 }
 
 impl Guard {
-    pub fn new(access: Access) -> Self {
-        Self { access, budget: Arc::default(), need: None }
+    pub fn new(access: Access, memory: &Memory) -> Self {
+        Self { access, budget: Arc::new(Budget::new(memory)), need: None }
     }
 
     #[must_use]

@@ -36,7 +36,7 @@ struct Document;
 
 /// The console's pages name their needs themselves.
 pub fn all(handles: NodeHandles, console: Router<NodeHandles>) -> Router {
-    let guard = Guard::new(handles.access.clone());
+    let guard = Guard::new(handles.access.clone(), &handles.memory);
     let behind = |need| from_fn_with_state(guard.needing(need), guard::pass);
     let for_anybody = from_fn_with_state(guard.clone(), guard::pass);
 

@@ -12,13 +12,13 @@
 //! resets all network connections while its cluster ignores permissions (`access::open_mode`).
 //!
 //! # Memory and fairness
-//! A connection reserves memory from the node's budget before it reads a request (`budget`). The budget also keeps bulk
-//! writers from delaying small writes (ADR 035). Every replica reports its writes to `raft::fairness`. While some logs
-//! receive small writes and others large ones, a connection with many bytes in flight is read in *turns* of a fixed
-//! size, and pauses after a request that is larger than a turn.
-mod budget;
+//! A connection charges a request to the node's budget before it reads the request (`intake`), and a long request as
+//! its bytes arrive (`upload`). The intake also keeps bulk writers from delaying small writes (ADR 035). Every replica
+//! reports its writes to `raft::fairness`. While some logs receive small writes and others large ones, a connection
+//! with many bytes in flight is read in *turns* of a fixed size, and pauses after a request that is larger than a turn.
 mod intake;
 mod rejections;
+mod upload;
 mod write_buffer;
 
 use std::time::Duration;
@@ -32,10 +32,10 @@ use tokio::task::JoinSet;
 use crate::access::awaits_mode;
 use crate::{Cluster, Membership, OutageWatch, RegisteredConnection};
 
-pub use budget::{Budget, ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
 pub use intake::{Intake, STEP_BYTES};
 use rejections::Rejections;
-pub use write_buffer::{EncodeTarget, FREE_BYTES, LINGER, WriteBuffer, WriteError, linger};
+pub use upload::Upload;
+pub use write_buffer::{EncodeTarget, LINGER, WriteBuffer, WriteError, linger};
 
 /// How long connections may take to answer what they have read when the node stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);

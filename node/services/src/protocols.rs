@@ -2,7 +2,6 @@
 use node_base::config::Extras;
 use node_base::platform::{Listener, Stop};
 use node_base::tasks::Task;
-use node_cluster::listening::Budget;
 
 use crate::handles::NodeHandles;
 
@@ -13,8 +12,6 @@ pub type RunListener = fn(ListenerContext) -> Task;
 pub struct ListenerContext {
     pub handles: NodeHandles,
     pub extras: Extras,
-    /// Each protocol has its own budget, so that publishers blocked by a full disk do not starve the other protocols.
-    pub budget: Budget,
     pub listener: Box<dyn Listener>,
     pub stop: Stop,
 }

@@ -1,19 +1,25 @@
 //! Large messages that are kept once, however many clients have yet to read them.
-//! Invariant: a pool keeps no more than its bound, or else one message. The oldest go first, so the slowest clients
-//! miss them. A client only ever copies a part, and so keeps no message alive.
+//! Invariant: a pool keeps no more than half of its share of the memory budget, or else one message. The oldest go
+//! first, so the slowest clients miss them. A client borrows a message only for one write, and so keeps none alive.
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
+use node_base::memory::{Account, Charge};
 use parking_lot::{Mutex, RwLock};
 
 pub struct SharedBytes {
     length: usize,
-    /// Empty once the pool has dropped them.
-    bytes: RwLock<Vec<u8>>,
+    /// `None` once the pool has dropped the message.
+    kept: RwLock<Option<Kept>>,
+}
+
+struct Kept {
+    bytes: Vec<u8>,
+    _charge: Charge,
 }
 
 pub struct SharedPool {
-    bytes_max: usize,
+    account: Account,
     newest_first: Mutex<VecDeque<Weak<SharedBytes>>>,
 }
 
@@ -22,29 +28,37 @@ impl SharedBytes {
         self.length
     }
 
-    /// Up to `count` bytes; `None` if the pool has dropped them.
-    pub fn copy(&self, from: usize, count: usize) -> Option<Vec<u8>> {
-        self.bytes.read().get(from..self.length.min(from + count)).map(<[u8]>::to_vec)
+    /// Calls `read` with the bytes; `None` if the pool has dropped them.
+    pub fn with<T>(&self, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        self.kept.read().as_ref().map(|kept| read(&kept.bytes))
     }
 }
 
 impl SharedPool {
-    pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, newest_first: Mutex::default() }
+    pub fn new(account: Account) -> Self {
+        Self { account, newest_first: Mutex::default() }
+    }
+
+    pub fn account(&self) -> &Account {
+        &self.account
     }
 
     pub fn share(&self, bytes: Vec<u8>) -> Arc<SharedBytes> {
-        let shared = Arc::new(SharedBytes { length: bytes.len(), bytes: RwLock::new(bytes) });
-        let mut total = shared.length;
+        let length = bytes.len();
+        let bytes_max = self.account.capacity() / 2;
+        let mut total = length;
         let mut all = self.newest_first.lock();
         all.retain(|older| {
             let Some(older) = older.upgrade() else { return false };
             total += older.length;
-            if total > self.bytes_max {
-                *older.bytes.write() = Vec::new();
+            if total > bytes_max {
+                *older.kept.write() = None;
             }
-            total <= self.bytes_max
+            total <= bytes_max
         });
+
+        let kept = Kept { bytes, _charge: self.account.charge(length) };
+        let shared = Arc::new(SharedBytes { length, kept: RwLock::new(Some(kept)) });
         all.push_front(Arc::downgrade(&shared));
         shared
     }

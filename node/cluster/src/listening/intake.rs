@@ -63,3 +63,75 @@ impl Intake {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use futures::FutureExt;
+    use model::GroupId;
+    use node_base::config::Limits;
+    use node_base::memory::{Holder, Memory, Share};
+    use tokio::task::unconstrained;
+
+    use super::*;
+
+    /// Admits a request without waiting. `unconstrained` keeps tokio from forcing a yield.
+    fn at_once(intake: &Intake, bytes: usize) -> Option<Charge> {
+        unconstrained(intake.admit(bytes)).now_or_never()
+    }
+
+    fn connection(fairness: Arc<Fairness>) -> Intake {
+        Intake::new(Memory::new(&Limits::default()).account(Share::Requests, Holder::Connection(1)), fairness)
+    }
+
+    /// A connection of a node that has just taken 10 ms for a large write, beside a quiet log.
+    fn beside_a_quiet_log() -> (Intake, Instant) {
+        let fairness = Arc::new(Fairness::default());
+        fairness.note_quiet(GroupId(1));
+        fairness.note_large(GroupId(2), Instant::now() - Duration::from_millis(10));
+        let rest_until = fairness.rest_until().expect("a rest");
+        (connection(fairness), rest_until)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bulk_takes_turns_only_beside_a_quiet_log() {
+        let turn = |intake: &Intake| std::iter::from_fn(|| at_once(intake, 16 << 10)).collect::<Vec<_>>();
+        assert!(turn(&connection(Arc::default())).len() > 100);
+
+        let flood = beside_a_quiet_log().0;
+        for _ in 0..3 {
+            assert_eq!(turn(&flood).len(), 32);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_is_larger_than_a_turn_is_followed_by_a_rest() {
+        let (flood, rest_until) = beside_a_quiet_log();
+        drop(at_once(&flood, 1 << 20).expect("the first request"));
+        assert!(at_once(&flood, 1 << 20).is_none());
+        let _next = flood.admit(1 << 20).await;
+        assert_eq!(Instant::now(), rest_until, "the wait that was given up has not skipped the rest");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_with_little_in_flight_never_gives_way() {
+        let intake = beside_a_quiet_log().0;
+        let mut held = VecDeque::new();
+        for _ in 0..1_000 {
+            held.push_front(at_once(&intake, 16 << 10).expect("no wait"));
+            held.truncate(30);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_without_answers_delay_each_turn_and_not_each_request() {
+        let intake = beside_a_quiet_log().0;
+        let began = Instant::now();
+        let mut held = Vec::new();
+        for _ in 0..3 * 32 {
+            held.push(intake.admit(16 << 10).await);
+        }
+        assert_eq!(began.elapsed(), 2 * TURN_WAIT_MAX);
+    }
+}

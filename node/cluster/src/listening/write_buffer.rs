@@ -1,32 +1,44 @@
 //! The bytes on their way to one client: a protocol encodes straight into the buffer, and one loop writes it to the
 //! socket.
-//! Owns the account of what the client has not read. Invariant: `put` never waits, and the bytes of one `put` lie
-//! together. Knows no protocol.
+//! Charges what the client has not read to the node's memory budget. Invariant: `put` never waits, and the bytes of one
+//! `put` lie together. Knows no protocol.
+use std::future::poll_fn;
 use std::ops::Deref;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{io, mem};
 
 use bytes::BytesMut;
+use node_base::memory::{Account, Charge};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, SetOnce};
 use tokio::time::timeout;
 
-use super::budget::{Budget, FairShare, MemoryPermit};
 use crate::SharedBytes;
 
 /// How long a client has to read the last bytes.
 pub const LINGER: Duration = Duration::from_secs(1);
-/// Unread bytes that need no budget.
-pub const FREE_BYTES: usize = 64 << 10;
-/// The most that one client reserves. Clients send a whole pipeline before they read.
-const RESERVED_BYTES_MAX: usize = 8 << 20;
-/// A client with more unread bytes is behind. Its fair share is never smaller.
-const BEHIND_BYTES: usize = 256 << 10;
-const SHARE_BYTES_MAX: usize = 32 << 20;
-/// What a client must read within the protocol's timeout, and what it reserves at a time.
+/// Unread bytes that are not charged, and that nothing waits for.
+const FREE_BYTES: usize = 4 << 10;
+/// The charge runs ahead of the unread bytes by half of them, within these bounds, so that it changes rarely.
+const SLACK_BYTES_MIN: usize = 8 << 10;
+const SLACK_BYTES_MAX: usize = 64 << 10;
+/// The queued bytes at which [`WriteBuffer::wait_for_space`] waits.
+const SPACE_BYTES: usize = 128 << 10;
+/// The most unread replies of one client. Clients send a whole pipeline before they read.
+const REPLIES_BYTES_MAX: usize = 8 << 20;
+/// How often a client with too many unread replies looks whether the share has room again.
+const REPLIES_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The bounds of the backlog at which a client is cut off.
+const BACKLOG_BYTES_MIN: usize = 32 << 10;
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
+/// The backlog that a full share allows a client whose socket still accepts bytes.
+const BURST_BYTES_MAX: usize = 256 << 10;
+/// What a client must read within the protocol's timeout.
 const STEP_BYTES: usize = 256 << 10;
 /// The allocation of a larger write is not used again.
 const KEPT_BYTES: usize = 16 << 10;
@@ -36,40 +48,44 @@ const UNPROBED_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The shared ends of large pushes, each with its place among a client's own bytes.
 type Inserts = Vec<(usize, Arc<SharedBytes>)>;
 
-/// By default the protocol bounds the buffer by waiting, in [`Self::below`] or [`Self::reserve`]. A protocol that
-/// cannot wait uses [`Self::closing`], and one that cannot wait with some of its bytes uses [`Self::push`].
-#[derive(Default)]
+/// By default the protocol bounds the buffer by waiting, in [`Self::below`] or [`Self::wait_for_reader`]. A protocol
+/// that cannot wait uses [`Self::closing`], and one that cannot wait with some of its bytes uses [`Self::push`].
 pub struct WriteBuffer<B = Vec<u8>> {
-    closes_beyond: Option<Budget>,
+    account: Account,
+    /// Whether [`Self::put`] cuts off a client that is too far behind.
+    is_closing: bool,
     state: Mutex<State<B>>,
     /// Wakes the writer on the first queued byte, and on close.
     filled: Notify,
-    /// The writer has taken the queued bytes.
+    /// The writer has taken the queued bytes, or has written them.
     emptied: Notify,
     /// The socket has accepted some of the taken bytes.
     progressed: Notify,
-    /// The socket has accepted all of them.
-    written: Notify,
     is_slow: SetOnce<()>,
+    /// Whether the writer waits for the socket.
+    is_blocked: AtomicBool,
+    is_protected: AtomicBool,
     /// All bytes that the socket has accepted.
     sent: AtomicU64,
 }
 
-#[derive(Default)]
 struct State<B> {
     queued: B,
     inserts: Inserts,
     /// The pushes that wait for the end of a reply, while they are held.
     held: Option<Vec<u8>>,
     held_inserts: Inserts,
+    /// The bytes of `inserts` and `held_inserts`.
+    shared_bytes: usize,
+    /// The queued bytes that have waited for space or for memory, and so are no backlog.
+    paced: usize,
     /// The bytes that the writer has taken, until it has written them all.
     writing: usize,
     /// All bytes that the writer has taken.
     taken: u64,
-    /// The client's part of the budget, reserved or shared, is held until the client has caught up.
-    reserved: Vec<MemoryPermit>,
-    reserved_bytes: usize,
-    share: Option<FairShare>,
+    charge: Charge,
+    /// Whether the charge has grown since the last look at the free memory, which takes the share's lock.
+    has_grown: bool,
     /// Whether a task waits for `emptied`.
     has_waiters: bool,
     is_closed: bool,
@@ -79,6 +95,57 @@ impl<B: EncodeTarget> State<B> {
     /// The own bytes that the writer has yet to take.
     fn waiting(&self) -> usize {
         self.queued.len() + self.held.as_ref().map_or(0, Vec::len)
+    }
+
+    /// The own bytes that only wait for the client.
+    fn unread(&self) -> usize {
+        self.queued.len() + self.writing
+    }
+
+    fn grow_charge(&mut self) {
+        let bytes = self.waiting() + self.writing;
+        if bytes > self.charge.bytes().max(FREE_BYTES) {
+            let missing = charge_for(bytes) - self.charge.bytes();
+            self.charge.add(missing);
+            self.has_grown = true;
+        }
+    }
+}
+
+fn charge_for(bytes: usize) -> usize {
+    if bytes <= FREE_BYTES { 0 } else { bytes + (bytes / 2).clamp(SLACK_BYTES_MIN, SLACK_BYTES_MAX) }
+}
+
+/// Bytes that the writer has taken.
+#[derive(Clone, Copy)]
+enum Part<'a> {
+    Own(&'a [u8]),
+    Shared(&'a SharedBytes),
+}
+
+impl Part<'_> {
+    fn length(self) -> usize {
+        match self {
+            Self::Own(bytes) => bytes.len(),
+            Self::Shared(shared) => shared.length(),
+        }
+    }
+
+    fn poll_write(
+        self,
+        writer: &mut (impl AsyncWrite + Unpin),
+        context: &mut Context<'_>,
+        from: usize,
+    ) -> Poll<Result<usize, WriteError>> {
+        let mut write = |bytes: &[u8]| Pin::new(&mut *writer).poll_write(context, &bytes[from..]);
+        let polled = match self {
+            Self::Own(bytes) => Some(write(bytes)),
+            Self::Shared(shared) => shared.with(write),
+        };
+        match polled {
+            Some(polled) => polled.map_err(WriteError::Failed),
+            None => Poll::Ready(Err(WriteError::Slow)),
+        }
     }
 }
 
@@ -106,9 +173,9 @@ pub enum WriteError {
 }
 
 impl WriteBuffer {
-    /// A buffer that cuts its client off beyond a fair share of `budget`.
-    pub fn closing(budget: Budget) -> Self {
-        Self { closes_beyond: Some(budget), ..Self::default() }
+    /// A buffer that cuts its client off when the backlog is too large for the free memory.
+    pub fn closing(account: Account) -> Self {
+        Self { is_closing: true, ..Self::new(account) }
     }
 
     pub fn put_line(&self, line: &str) {
@@ -116,15 +183,16 @@ impl WriteBuffer {
     }
 
     /// Puts a message that the client has not asked for: its own bytes, and then the `rest` that it shares with others.
-    /// The client is cut off beyond a fair share of `budget`, or once the pool has dropped a rest that it has not read.
-    pub fn push(&self, budget: &Budget, encode: impl FnOnce(&mut Vec<u8>), rest: Option<Arc<SharedBytes>>) {
+    /// The client is cut off as by [`Self::closing`], or once the pool has dropped a rest that it has not read. Returns
+    /// as [`Self::put`].
+    pub fn push(&self, encode: impl FnOnce(&mut Vec<u8>), rest: Option<&Arc<SharedBytes>>) -> bool {
         let mut state = self.state.lock();
-        let shared_bytes = state.inserts.iter().chain(&state.held_inserts).map(|(_, shared)| shared.length());
-        if rest.is_some() && state.waiting() + shared_bytes.sum::<usize>() > SHARE_BYTES_MAX {
+        if rest.is_some() && state.waiting() + state.shared_bytes > BACKLOG_BYTES_MAX {
             self.give_up(&mut state);
         }
-        if !self.has_room(&mut state) {
-            return;
+        self.check_backlog(&mut state);
+        if state.is_closed {
+            return false;
         }
 
         let State { queued, inserts, held, held_inserts, .. } = &mut *state;
@@ -136,10 +204,12 @@ impl WriteBuffer {
             None => (queued, inserts),
         };
         encode(bytes);
-        inserts.extend(rest.map(|rest| (bytes.len(), rest)));
-        if state.share.is_none() && state.waiting() + state.writing > BEHIND_BYTES {
-            state.share = Some(budget.fair_share());
+        if let Some(rest) = rest {
+            inserts.push((bytes.len(), rest.clone()));
+            state.shared_bytes += rest.length();
         }
+        state.grow_charge();
+        true
     }
 
     /// Keeps further pushes back until [`Self::release_pushes`], so that none lands between the next puts.
@@ -161,10 +231,47 @@ impl WriteBuffer {
 }
 
 impl<B: EncodeTarget> WriteBuffer<B> {
+    /// `account` is the connection's account in `Share::Responses`.
+    pub fn new(account: Account) -> Self {
+        let state = State {
+            queued: B::default(),
+            inserts: Vec::new(),
+            held: None,
+            held_inserts: Vec::new(),
+            shared_bytes: 0,
+            paced: 0,
+            writing: 0,
+            taken: 0,
+            charge: account.charge(0),
+            has_grown: false,
+            has_waiters: false,
+            is_closed: false,
+        };
+        Self {
+            account,
+            is_closing: false,
+            state: Mutex::new(state),
+            filled: Notify::new(),
+            emptied: Notify::new(),
+            progressed: Notify::new(),
+            is_slow: SetOnce::new(),
+            is_blocked: AtomicBool::new(false),
+            is_protected: AtomicBool::new(false),
+            sent: AtomicU64::new(0),
+        }
+    }
+
+    pub fn account(&self) -> &Account {
+        &self.account
+    }
+
     /// Returns false if the client gets nothing more.
     pub fn put(&self, encode: impl FnOnce(&mut B)) -> bool {
         let mut state = self.state.lock();
-        if !self.has_room(&mut state) {
+        if self.is_closing {
+            self.check_backlog(&mut state);
+        }
+        if state.is_closed {
             return false;
         }
 
@@ -172,10 +279,38 @@ impl<B: EncodeTarget> WriteBuffer<B> {
             self.filled.notify_one();
         }
         encode(&mut state.queued);
-        if state.share.is_none() && state.queued.len() + state.writing > BEHIND_BYTES {
-            state.share = self.closes_beyond.as_ref().map(Budget::fair_share);
-        }
+        state.grow_charge();
         true
+    }
+
+    /// Takes over the charge, of [`Self::account`], under which the bytes were read that have just been put. If it were
+    /// dropped instead, each stalled client in turn could fill its buffer by the share's overdraft.
+    pub fn adopt(&self, mut charge: Charge) {
+        let mut state = self.state.lock();
+        let needed = state.charge.bytes();
+        charge.shrink_to(needed);
+        state.charge.shrink_to(needed - charge.bytes());
+        state.charge.merge(charge);
+        state.paced = state.queued.len();
+    }
+
+    /// Notes that the queued bytes have waited for space, so that they cannot get the client cut off.
+    pub fn note_paced(&self) {
+        let mut state = self.state.lock();
+        state.paced = state.queued.len();
+    }
+
+    /// Notes that the client gets messages that it cannot ask for again, so that it is never [`Self::displaced`].
+    pub fn protect(&self) {
+        self.is_protected.store(true, Ordering::Relaxed);
+    }
+
+    /// Ends when the client should lose its connection to those that wait for memory. For a protocol's `stalled`.
+    pub async fn displaced(&self) {
+        self.account.displaced().await;
+        if self.is_protected.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// Looks for a client that a quota keeps unread for `wait`: only a failing write shows that it has gone. That write
@@ -184,14 +319,25 @@ impl<B: EncodeTarget> WriteBuffer<B> {
         if wait > UNPROBED_WAIT_MAX { self.put(encode) } else { !self.state.lock().is_closed }
     }
 
-    /// Whether the client gets anything more. It is cut off beyond its share.
-    fn has_room(&self, state: &mut State<B>) -> bool {
-        if let Some(share) = &state.share
-            && state.waiting() > share.bytes().clamp(BEHIND_BYTES, SHARE_BYTES_MAX)
-        {
+    /// Cuts off a client whose backlog is too large. The backlogs of clients that do not read can fill three quarters
+    /// of the share, and one of them half. A client whose writer has only had no turn yet is spared for longer.
+    fn check_backlog(&self, state: &mut State<B>) {
+        let backlog = state.waiting().saturating_sub(state.paced);
+        if backlog <= BACKLOG_BYTES_MIN || !mem::take(&mut state.has_grown) {
+            return;
+        }
+
+        let free = self.account.free();
+        let bytes_max = if self.is_blocked.load(Ordering::Relaxed) {
+            2 * free.saturating_sub(self.account.capacity() / 4)
+        } else if free == 0 {
+            BURST_BYTES_MAX
+        } else {
+            BACKLOG_BYTES_MAX
+        };
+        if backlog > bytes_max.min(BACKLOG_BYTES_MAX) {
             self.give_up(state);
         }
-        !state.is_closed
     }
 
     fn give_up(&self, state: &mut State<B>) {
@@ -212,47 +358,46 @@ impl<B: EncodeTarget> WriteBuffer<B> {
 
     /// Waits until fewer than `bytes` are queued, or the buffer is closed. Cancel safe.
     pub async fn below(&self, bytes: usize) {
+        self.until(|state| state.queued.len() < bytes).await;
+    }
+
+    /// Waits until a further message that can wait may be put. In a crowded share, the client must have read the
+    /// earlier ones. Cancel safe.
+    pub async fn wait_for_space(&self) {
+        self.until(|state| {
+            state.unread() <= FREE_BYTES || (state.queued.len() < SPACE_BYTES && !self.account.is_crowded())
+        })
+        .await;
+    }
+
+    /// Waits until the unread replies are few, or fit into the first half of the share if the client `may_buffer`.
+    pub async fn wait_for_reader(&self, may_buffer: bool) {
+        let fits = |state: &mut State<B>| {
+            if state.unread() <= FREE_BYTES || !state.has_grown {
+                return true;
+            }
+            let room = self.account.free().saturating_sub(self.account.capacity() / 2).min(REPLIES_BYTES_MAX);
+            state.has_grown = !may_buffer || state.unread() > room;
+            !state.has_grown
+        };
+        if fits(&mut self.state.lock()) {
+            return;
+        }
+        while timeout(REPLIES_CHECK_INTERVAL, self.until(fits)).await.is_err() {}
+    }
+
+    /// Waits until `is_done`, or the buffer is closed.
+    async fn until(&self, is_done: impl Fn(&mut State<B>) -> bool) {
         loop {
             let emptied = self.emptied.notified();
             {
                 let mut state = self.state.lock();
-                if state.is_closed || state.queued.len() < bytes {
+                if state.is_closed || is_done(&mut state) {
                     return;
                 }
                 state.has_waiters = true;
             }
             emptied.await;
-        }
-    }
-
-    /// Waits until a further message cannot get the client cut off. Cancel safe.
-    pub async fn wait_for_space(&self) {
-        self.below(BEHIND_BYTES / 2).await;
-    }
-
-    /// Waits until the unread bytes are few, or covered by `budget`. Supports only one caller.
-    pub async fn reserve(&self, budget: Option<&Budget>) {
-        loop {
-            let may_grow = {
-                let state = self.state.lock();
-                if state.queued.len() + state.writing <= FREE_BYTES + state.reserved_bytes {
-                    return;
-                }
-                state.reserved_bytes < RESERVED_BYTES_MAX
-            };
-            let Some(budget) = budget.filter(|_| may_grow) else {
-                self.written.notified().await;
-                continue;
-            };
-            tokio::select! {
-                biased;
-                () = self.written.notified() => {}
-                (taken, bytes) = budget.fetch(STEP_BYTES) => {
-                    let mut state = self.state.lock();
-                    state.reserved.push(taken);
-                    state.reserved_bytes += bytes;
-                }
-            }
         }
     }
 
@@ -292,20 +437,17 @@ impl<B: EncodeTarget> WriteBuffer<B> {
                 let (bytes, inserts, is_closed) = self.take_queued();
                 let mut done = 0;
                 for (place, shared) in inserts {
-                    self.write_bytes(writer, &bytes[done..place], &stalled).await?;
+                    self.write_part(writer, Part::Own(&bytes[done..place]), &stalled).await?;
+                    self.write_part(writer, Part::Shared(&shared), &stalled).await?;
                     done = place;
-                    for from in (0..shared.length()).step_by(STEP_BYTES) {
-                        let step = shared.copy(from, STEP_BYTES).ok_or(WriteError::Slow)?;
-                        self.write_bytes(writer, &step, &stalled).await?;
-                    }
                 }
-                self.write_bytes(writer, &bytes[done..], &stalled).await?;
+                self.write_part(writer, Part::Own(&bytes[done..]), &stalled).await?;
                 drop(bytes);
                 self.note_written();
 
-                self.in_time(writer.flush(), stalled()).await?;
+                in_time(writer.flush(), stalled()).await?;
                 if is_closed {
-                    return self.in_time(writer.shutdown(), stalled()).await;
+                    return in_time(writer.shutdown(), stalled()).await;
                 }
             }
         };
@@ -315,43 +457,64 @@ impl<B: EncodeTarget> WriteBuffer<B> {
             written = writing => written,
         };
 
+        if matches!(written, Err(WriteError::Slow)) {
+            self.give_up(&mut self.state.lock());
+        }
         self.close();
-        self.state.lock().queued = B::default();
-        self.state.lock().inserts.clear();
-        self.note_written();
+        self.discard();
         written
+    }
+
+    fn discard(&self) {
+        let mut state = self.state.lock();
+        state.queued = B::default();
+        state.inserts.clear();
+        state.held = None;
+        state.held_inserts.clear();
+        state.writing = 0;
+        state.charge.shrink_to(0);
     }
 
     fn take_queued(&self) -> (B, Inserts, bool) {
         let mut state = self.state.lock();
         state.writing = state.queued.len();
         state.taken += state.writing as u64;
-        if mem::take(&mut state.has_waiters) {
-            self.emptied.notify_waiters();
-        }
+        state.paced = 0;
+        state.shared_bytes = state.held_inserts.iter().map(|(_, shared)| shared.length()).sum();
+        self.wake_waiters(&mut state);
         (state.queued.take_all(), mem::take(&mut state.inserts), state.is_closed)
     }
 
-    async fn write_bytes<S: Future<Output = ()>>(
+    async fn write_part<S: Future<Output = ()>>(
         &self,
         writer: &mut (impl AsyncWrite + Unpin),
-        bytes: &[u8],
+        part: Part<'_>,
         stalled: &impl Fn() -> S,
     ) -> Result<(), WriteError> {
         let mut done = 0;
-        while done < bytes.len() {
-            done += self.in_time(self.write_step(writer, &bytes[done..]), stalled()).await?;
+        while done < part.length() {
+            done = in_time(self.write_step(writer, part, done), stalled()).await?;
         }
         Ok(())
     }
 
-    /// Writes `STEP_BYTES` or more, or else all, and returns the count.
-    async fn write_step(&self, writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<usize> {
-        let mut done = 0;
-        while done < bytes.len().min(STEP_BYTES) {
-            let accepted = writer.write(&bytes[done..]).await?;
+    /// Writes `STEP_BYTES` or more, or else all the rest, and returns the position that it has reached.
+    async fn write_step(
+        &self,
+        writer: &mut (impl AsyncWrite + Unpin),
+        part: Part<'_>,
+        from: usize,
+    ) -> Result<usize, WriteError> {
+        let mut done = from;
+        while done < part.length().min(from + STEP_BYTES) {
+            let writing = poll_fn(|context| {
+                let polled = part.poll_write(&mut *writer, context, done);
+                self.is_blocked.store(polled.is_pending(), Ordering::Relaxed);
+                polled
+            });
+            let accepted = writing.await?;
             if accepted == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
+                return Err(WriteError::Failed(io::ErrorKind::WriteZero.into()));
             }
             done += accepted;
             self.sent.fetch_add(accepted as u64, Ordering::Relaxed);
@@ -360,32 +523,29 @@ impl<B: EncodeTarget> WriteBuffer<B> {
         Ok(done)
     }
 
-    async fn in_time<T>(
-        &self,
-        step: impl Future<Output = io::Result<T>>,
-        stalled: impl Future<Output = ()>,
-    ) -> Result<T, WriteError> {
-        tokio::select! {
-            biased;
-            done = step => done.map_err(WriteError::Failed),
-            () = stalled => {
-                let _known_already = self.is_slow.set(());
-                Err(WriteError::Slow)
-            }
-        }
-    }
-
     fn note_written(&self) {
         let mut state = self.state.lock();
         state.writing = 0;
-        if state.waiting() <= BEHIND_BYTES {
-            state.share = None;
+        let needed = charge_for(state.waiting());
+        state.charge.shrink_to(needed);
+        self.wake_waiters(&mut state);
+    }
+
+    fn wake_waiters(&self, state: &mut State<B>) {
+        if mem::take(&mut state.has_waiters) {
+            self.emptied.notify_waiters();
         }
-        if state.queued.len() <= FREE_BYTES {
-            state.reserved.clear();
-            state.reserved_bytes = 0;
-        }
-        self.written.notify_one();
+    }
+}
+
+async fn in_time<T, E: Into<WriteError>>(
+    step: impl Future<Output = Result<T, E>>,
+    stalled: impl Future<Output = ()>,
+) -> Result<T, WriteError> {
+    tokio::select! {
+        biased;
+        done = step => done.map_err(Into::into),
+        () = stalled => Err(WriteError::Slow),
     }
 }
 
@@ -396,138 +556,4 @@ pub async fn linger(mut reader: impl AsyncRead + Unpin) {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::future::pending;
-
-    use tokio::io::{AsyncReadExt, duplex, sink};
-    use tokio::time::{Instant, sleep};
-
-    use super::*;
-
-    const STALL: Duration = Duration::from_secs(10);
-
-    /// Returns how many of the mebibytes the buffer accepts.
-    fn fill(buffer: &WriteBuffer, mebibytes: usize) -> usize {
-        (0..mebibytes).take_while(|_| buffer.put(|bytes| bytes.extend(vec![0; 1 << 20]))).count()
-    }
-
-    async fn waits(future: impl Future) -> bool {
-        timeout(STALL, future).await.is_err()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn clients_that_are_behind_share_the_memory_and_give_it_back() {
-        let budget = Budget::new(4 << 20);
-        let [slow, gone, reading] = [(); 3].map(|()| WriteBuffer::closing(budget.clone()));
-        assert_eq!([fill(&slow, 9), fill(&gone, 9), fill(&reading, 1)], [5, 3, 1]);
-
-        assert!(matches!(slow.write_all(&mut sink(), pending, pending).await, Err(WriteError::Slow)));
-        drop(gone);
-        assert!(waits(reading.write_all(&mut sink(), pending, pending)).await);
-        assert_eq!(budget.fair_share().bytes(), 4 << 20);
-    }
-
-    #[test]
-    fn only_a_long_wait_writes_to_find_its_client() {
-        let buffer: WriteBuffer = WriteBuffer::default();
-        assert!([1_u8, 60].into_iter().all(|s| buffer.probe(Duration::from_secs(s.into()), |bytes| bytes.push(s))));
-        assert_eq!(buffer.take_queued().0, [60]);
-        buffer.close();
-        assert!(!buffer.probe(Duration::ZERO, |_| {}));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn held_pushes_follow_the_reply_and_count_towards_the_share() {
-        let budget = Budget::new(4 << 20);
-        let buffer: WriteBuffer = WriteBuffer::default();
-        let push = |bytes: usize| buffer.push(&budget, |out| out.extend(vec![b'.'; bytes]), None);
-        push(1);
-        buffer.hold_pushes();
-        buffer.put_line("begin");
-        push(2);
-        buffer.put_line("end");
-        buffer.release_pushes();
-        push(1);
-        assert_eq!(buffer.take_queued().0, b".beginend...");
-
-        buffer.hold_pushes();
-        push(5 << 20);
-        assert!(waits(buffer.write_all(&mut sink(), pending, pending)).await);
-        push(1);
-        assert!(matches!(buffer.write_all(&mut sink(), pending, pending).await, Err(WriteError::Slow)));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_large_push_is_kept_once_and_only_who_leaves_the_oldest_unread_is_cut_off() {
-        let budget = Budget::new(4 << 20);
-        let [slow, readers @ ..]: [WriteBuffer; 9] = Default::default();
-        slow.push(&budget, |out| out.push(b'>'), Some(budget.share(vec![0; 2 << 20])));
-
-        let body = Vec::from_iter((0..3 << 20).map(|place: u32| (place % 251) as u8));
-        let shared = budget.share(body.clone());
-        for reader in &readers {
-            reader.push(&budget, |out| out.push(b'1'), Some(shared.clone()));
-            reader.hold_pushes();
-            reader.push(&budget, |out| out.push(b'2'), Some(shared.clone()));
-            reader.put_line("reply");
-            reader.release_pushes();
-            reader.put_line("end");
-            reader.close();
-        }
-
-        let wanted: [&[u8]; 5] = [b"1", &body, b"reply2", &body, b"end"];
-        for reader in readers {
-            let mut written: Vec<u8> = Vec::new();
-            reader.write_all(&mut written, pending, pending).await.unwrap();
-            assert!(written == wanted.concat());
-        }
-        assert!(matches!(slow.write_all(&mut sink(), pending, pending).await, Err(WriteError::Slow)));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_client_without_budget_waits_until_another_has_caught_up() {
-        let budget = Budget::new(6 << 20);
-        let [first, second, small]: [WriteBuffer; 3] = Default::default();
-        assert_eq!([fill(&first, 1), fill(&second, 1)], [1, 1]);
-        assert!(waits(first.reserve(None)).await);
-        assert!(!waits(first.reserve(Some(&budget))).await);
-        assert!(waits(second.reserve(Some(&budget))).await);
-        small.put_line("OK");
-        assert!(!waits(small.reserve(Some(&budget))).await);
-
-        assert!(waits(first.write_all(&mut sink(), pending, pending)).await);
-        assert!(!waits(second.reserve(Some(&budget))).await);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_message_is_sent_once_the_socket_has_its_first_byte() {
-        let buffer: WriteBuffer = WriteBuffer::default();
-        let (_client, mut server) = duplex(4);
-        let positions = ["one", "two", "three"].map(|message| {
-            let position = buffer.position();
-            buffer.put_line(message);
-            position
-        });
-        assert!(waits(buffer.write_all(&mut server, pending, pending)).await);
-        assert_eq!(positions.map(|position| buffer.has_sent(position)), [true, true, false]);
-        assert_eq!(buffer.position(), 11);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn each_step_that_a_client_reads_restarts_the_timeout() {
-        let buffer = WriteBuffer::default();
-        let (mut client, mut server) = duplex(1 << 10);
-        let began = Instant::now();
-        fill(&buffer, 1);
-        let reads_one_step = async {
-            buffer.wait_for_space().await;
-            sleep(STALL / 2).await;
-            client.read_exact(&mut vec![0; STEP_BYTES]).await.unwrap();
-            buffer.cut_off().await;
-        };
-
-        let ((), written) = tokio::join!(reads_one_step, buffer.write_all(&mut server, || sleep(STALL), pending));
-        assert!(matches!(written, Err(WriteError::Slow)));
-        assert_eq!((began.elapsed().as_secs(), fill(&buffer, 1)), (15, 0));
-    }
-}
+mod tests;

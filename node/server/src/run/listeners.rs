@@ -7,7 +7,6 @@ use futures::future::{BoxFuture, select_all};
 use futures::{FutureExt, TryFutureExt};
 use node_base::config::{Config, ExtraListener, Extras};
 use node_base::platform::{Listener, Net, Stop, Stream};
-use node_cluster::listening::Budget;
 use node_services::handles::NodeHandles;
 use node_services::{ListenerContext, Protocols};
 use tokio::task::JoinSet;
@@ -131,10 +130,8 @@ pub(super) fn serve(
         ("amqp listener", protocols.amqp, listeners.amqp),
     ] {
         let (Some(protocol), Some(listener)) = (protocol, listener) else { continue };
-        let bytes = handles.config().limits.request_memory_bytes;
-        let budget = Budget::scaled(bytes, extras.buffers.connections).fair_by(handles.fairness.clone());
         let context =
-            ListenerContext { handles: handles.clone(), extras: extras.clone(), budget, listener, stop: stop.clone() };
+            ListenerContext { handles: handles.clone(), extras: extras.clone(), listener, stop: stop.clone() };
         serving.spawn(handles.tasks.endless(name, protocol(context)));
     }
     serving
