@@ -40,6 +40,13 @@ impl Message<'_> {
 
     /// Writes the message as MSG or HMSG for the subscription `sid`.
     pub fn put(&self, out: &mut Vec<u8>, sid: &str) {
+        self.put_head(out, sid);
+        out.extend_from_slice(self.payload);
+        out.extend_from_slice(b"\r\n");
+    }
+
+    /// Writes what precedes the payload in [`Self::put`].
+    pub fn put_head(&self, out: &mut Vec<u8>, sid: &str) {
         out.extend_from_slice(if self.headers.is_empty() { b"MSG " } else { b"HMSG " });
         put_word(out, self.subject);
         put_word(out, sid);
@@ -54,8 +61,6 @@ impl Message<'_> {
 
         out.extend_from_slice(b"\r\n");
         out.extend_from_slice(self.headers);
-        out.extend_from_slice(self.payload);
-        out.extend_from_slice(b"\r\n");
     }
 }
 

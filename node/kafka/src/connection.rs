@@ -1,21 +1,24 @@
 //! One client connection: a read loop and a write loop in one task. Requests run and are answered in order, except that
 //! consecutive produces run together, so that they are replicated at once. Only the first batch of a producer is
 //! awaited (`rejections.rs`).
-//! Invariants: memory is taken from the node's budget before it is filled; a deadline closes a stalled connection.
+//! Invariants: memory is taken from the node's budget before it is filled; a stalled connection is closed at a
+//! deadline, or sooner if others wait for its memory.
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use futures::FutureExt;
+use node_base::memory::{Account, Charge};
 use node_base::metrics::ApiLabel;
 use node_base::platform::{Stop, Stream};
 use node_cluster::RegisteredConnection;
 use node_cluster::access::Rate;
-use node_cluster::listening::RequestPermit;
+use node_cluster::listening::{Intake, Upload};
 use node_queues::shares::SessionEnd;
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use wire::kafka::ApiKey;
@@ -44,6 +47,10 @@ const TRANSFER_MIN: Duration = Duration::from_secs(10);
 /// Slower clients are disconnected, since they hold memory that others wait for. A request earns time by the bytes
 /// received, not by its announced length.
 const TRANSFER_BYTES_PER_SECOND: usize = 128 << 10;
+/// A client that takes a second to read this much counts as stalled.
+const WRITE_STEP_BYTES: usize = 256 << 10;
+/// A response may exceed the memory that was taken for its records by this much, without a further charge.
+const UNCHARGED_BYTES: usize = 4 << 10;
 /// How long pending responses may take after the last request is read.
 const DRAIN: Duration = Duration::from_secs(5);
 /// How long a stopping node waits to answer a new connection once: a client that is reset backs off.
@@ -59,7 +66,7 @@ struct Job {
     read_at: Instant,
     stage: Stage,
     /// The request's share of the budget, until it is answered. A login takes none, or strangers could use it up.
-    _held: Option<RequestPermit>,
+    _held: Option<Charge>,
 }
 
 impl Job {
@@ -210,7 +217,7 @@ async fn read_requests(
     client: Arc<Client>,
     mut login: Login,
 ) -> Result<(), Error> {
-    let allowance = shared.budget.connection();
+    let intake = Intake::new(client.requests.clone(), shared.handles.fairness.clone());
     loop {
         if let Some(failure) = login.failure() {
             // kafka-python drops a response that arrives together with the end of the stream.
@@ -238,8 +245,8 @@ async fn read_requests(
                     login.begin_visit(begun)?;
                     throttle::before_produce(&client.throttle, begun).await?;
                 }
-                let held = allowance.frame(bytes).await;
-                Some((read_frame(&mut reader, key, bytes).await?, Some(held)))
+                let mut held = intake.admit(bytes).await;
+                Some((read_frame(&mut reader, key, bytes, &mut held).await?, Some(held)))
             }
         };
         let Some((frame, mut held)) = read else { return Ok(()) };
@@ -254,11 +261,11 @@ async fn read_requests(
 
         let mut blocking_topic = request.blocking_topic();
         if let Some(topic) = blocking_topic
-            && let Ok(_blocked) = shared.blocked_bytes.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX))
+            && let Some(_blocked) = throttle::charge_blocked(&shared.blocked, bytes)
         {
             drop(held.take());
             throttle::wait_for_disk_quota(&shared.handles, topic).await?;
-            held = Some(allowance.frame(bytes - LENGTH_BYTES).await);
+            held = Some(client.requests.take(bytes).await);
             read_at = Instant::now();
             blocking_topic = None;
         }
@@ -295,27 +302,32 @@ async fn read_login_frame(reader: &mut BufReader<ReadHalf<Stream>>, login: &Logi
 }
 
 /// A frame of `bytes` without its length. Its API `key` is already read.
-async fn read_frame(reader: &mut BufReader<ReadHalf<Stream>>, key: &[u8], bytes: usize) -> Result<Bytes, Error> {
-    let mut buf = BytesMut::with_capacity(bytes.max(FRAME_HEAD_BYTES));
-    buf.put_slice(key);
+async fn read_frame(
+    reader: &mut BufReader<ReadHalf<Stream>>,
+    key: &[u8],
+    bytes: usize,
+    held: &mut Charge,
+) -> Result<Bytes, Error> {
+    let mut buf = Vec::with_capacity(bytes.clamp(FRAME_HEAD_BYTES, Upload::FIRST_BYTES));
+    buf.extend_from_slice(key);
     let missing = bytes.saturating_sub(buf.len());
     if reader.buffer().len() >= missing {
-        buf.put_slice(&reader.buffer()[..missing]);
+        buf.extend_from_slice(&reader.buffer()[..missing]);
         reader.consume(missing);
     } else {
-        let begun = Instant::now();
-        let mut body = reader.take(missing as u64);
-        while body.limit() > 0 {
-            let end = begun + time_for(missing - body.limit() as usize);
-            match timeout_at(end, body.read_buf(&mut buf)).await {
-                Ok(Ok(0)) => return Err(Error::Io(std::io::ErrorKind::UnexpectedEof.into())),
-                Ok(read) => read?,
-                Err(_elapsed) => return Err(Error::Slow { bytes }),
-            };
+        let mut upload = Upload::new(bytes);
+        while buf.len() < bytes {
+            let allowed = time_for(buf.len());
+            match upload.read(reader, &mut buf, held, allowed).await {
+                Ok(0) => return Err(Error::Io(ErrorKind::UnexpectedEof.into())),
+                Ok(_) => {}
+                Err(error) if error.kind() == ErrorKind::TimedOut => return Err(Error::Slow { bytes }),
+                Err(error) => return Err(error.into()),
+            }
         }
     }
     buf.truncate(bytes);
-    Ok(buf.freeze())
+    Ok(buf.into())
 }
 
 /// Reads the first bytes of the next frame. Buffered bytes need no timer, which saves one for each small request.
@@ -351,7 +363,7 @@ async fn write_responses(
             Some(job) = queue.recv(), if has_room => pipeline.jobs.push_back(job),
             Some(first) = pipeline.answered(), if !is_empty => {
                 let only_greeted = login::is_greeting(first.0.api);
-                write(&mut writer, first, &mut pipeline, &shared).await?;
+                write(&mut writer, first, &mut pipeline, &shared, &client.responses).await?;
                 if !only_greeted {
                     // Only the first response sets the flag.
                     if client.answered.set(()).is_ok() {
@@ -374,6 +386,7 @@ async fn write(
     first: Answered,
     pipeline: &mut Pipeline,
     shared: &Shared,
+    account: &Account,
 ) -> Result<(), Error> {
     let mut response = Response::default();
     let mut next = Some(first);
@@ -397,14 +410,40 @@ async fn write(
     }
     let bytes = response.remaining();
     if bytes > 0 {
-        in_time(bytes, async {
-            writer.write_all_buf(&mut response).await?;
-            writer.flush().await
-        })
-        .await?;
+        // Only a fetch has taken memory for its response.
+        let _rest = account.charge(bytes.saturating_sub(account.held() + UNCHARGED_BYTES));
+        in_time(bytes, send(writer, &mut response, account)).await?;
         response.note_sent();
     }
     outcome
+}
+
+/// Writes a response. The client can ask for it again, so it is given up if the client stalls while others wait.
+async fn send(
+    writer: &mut (impl AsyncWrite + Unpin),
+    response: &mut Response,
+    account: &Account,
+) -> std::io::Result<()> {
+    while response.has_remaining() {
+        tokio::select! {
+            biased;
+            written = send_step(writer, response) => written?,
+            () = account.displaced() => {
+                return Err(std::io::Error::new(ErrorKind::TimedOut, "the client stalls, and others need memory"));
+            }
+        }
+    }
+    writer.flush().await
+}
+
+async fn send_step(writer: &mut (impl AsyncWrite + Unpin), response: &mut Response) -> std::io::Result<()> {
+    let rest = response.remaining().saturating_sub(WRITE_STEP_BYTES);
+    while response.remaining() > rest {
+        if writer.write_buf(response).await? == 0 {
+            return Err(ErrorKind::WriteZero.into());
+        }
+    }
+    Ok(())
 }
 
 /// Runs a transfer of `bytes` under its deadline.
@@ -421,7 +460,29 @@ fn time_for(bytes: usize) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use node_base::config::Limits;
+    use node_base::memory::{Holder, Memory, Share};
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_frozen_consumer_loses_its_place_to_one_that_waits_for_memory() {
+        const BYTES: usize = 2 << 20;
+        let memory = Memory::new(&Limits { request_memory_bytes: BYTES / 2, ..Limits::default() });
+        let [frozen, healthy] = [1, 2].map(|id| memory.account(Share::Responses, Holder::Connection(id)));
+        let mut response = Response::new(vec![Bytes::from(vec![0; BYTES])], Some(frozen.take(BYTES).await));
+        let (mut socket, _unread) = tokio::io::duplex(1 << 10);
+        assert!(timeout(TRANSFER_MIN, send(&mut socket, &mut response, &frozen)).await.is_err(), "nobody waits");
+
+        let began = Instant::now();
+        let sending = async {
+            let sent = send(&mut socket, &mut response, &frozen).await;
+            response = Response::default();
+            sent
+        };
+        let (sent, _charge) = tokio::join!(sending, healthy.take(BYTES));
+        assert_eq!((sent.map_err(|error| error.kind()), began.elapsed().as_secs()), (Err(ErrorKind::TimedOut), 1));
+    }
 
     fn pipeline(apis: &[ApiKey]) -> Pipeline {
         let mut pipeline = Pipeline::default();

@@ -12,17 +12,18 @@ use std::sync::Arc;
 use model::NodeId;
 use model::controller::security::{Operation, Resource};
 use node_base::config::{ExtraListener, Extras, Limits};
+use node_base::memory::{Account, Holder, Share};
 use node_base::metrics::{ListenerLabel, Metrics};
 use node_base::platform::{Listener, Stop, Stream};
 use node_base::tasks::Task;
 use node_cluster::access::{Access, Action, Caller, Guarded, Meter, Permit, Rate, Throttle};
-use node_cluster::listening::{Budget, ClientListener};
+use node_cluster::listening::ClientListener;
 use node_cluster::log::Log;
 use node_cluster::{Base, Cluster, ListenerKind, RegisteredConnection};
 use node_groups::Groups;
 use node_queues::shares::Shares;
 use node_services::ListenerContext;
-use tokio::sync::{Semaphore, SetOnce};
+use tokio::sync::SetOnce;
 use wire::kafka::{ApiKey, ErrorCode, Str};
 
 use sessions::{Bounds, Sessions};
@@ -73,15 +74,15 @@ impl Deref for KafkaHandles {
 
 /// This protocol's entry of [`node_services::Protocols`].
 pub fn run_listener(context: ListenerContext) -> Task {
-    let ListenerContext { handles, extras, budget, listener, stop } = context;
+    let ListenerContext { handles, extras, listener, stop } = context;
     let (groups, shares) = (handles.groups, handles.shares);
     let handles = KafkaHandles { access: handles.access, log: handles.log, groups, shares, cluster: handles.cluster };
-    Box::pin(serve(handles, extras, budget, listener, stop))
+    Box::pin(serve(handles, extras, listener, stop))
 }
 
 /// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(handles: KafkaHandles, extras: Extras, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
-    let shared = Arc::new(Shared::new(handles.clone(), &extras, budget));
+pub async fn serve(handles: KafkaHandles, extras: Extras, listener: Box<dyn Listener>, stop: Stop) {
+    let shared = Arc::new(Shared::new(handles.clone(), &extras));
     let stop_delay = polls::WAIT_MAX;
     let listening = ClientListener { listener, label: LISTENER, cluster: handles.cluster, needs_log: true, stop_delay };
     let connection = |mut stream: Stream, registered: RegisteredConnection| {
@@ -97,27 +98,25 @@ struct Shared {
     handles: KafkaHandles,
     metrics: Arc<Metrics>,
     limits: Limits,
-    budget: Budget,
-    /// The memory for requests that wait for a disk quota, in bytes. Other tenants never wait for it.
-    blocked_bytes: Semaphore,
+    /// Holds the requests that wait for a disk quota.
+    blocked: Account,
     sessions: Sessions,
     share_sessions: ShareSessions,
     fetch_from_followers: bool,
 }
 
 impl Shared {
-    fn new(handles: KafkaHandles, extras: &Extras, budget: Budget) -> Self {
+    fn new(handles: KafkaHandles, extras: &Extras) -> Self {
         let limits = handles.config().limits.clone();
         let metrics = handles.metrics().clone();
         let bounds = Bounds { sessions: limits.fetch_sessions_max, partitions: limits.fetch_session_partitions_max };
         let sessions = Sessions::new(bounds, metrics.sessions.clone());
-        let blocked_bytes = Semaphore::new(throttle::BLOCKED_BYTES_MAX);
+        let blocked = handles.memory.account(Share::Requests, Holder::Task("Kafka requests blocked by a disk quota"));
         Self {
             metrics,
             handles,
             limits,
-            budget,
-            blocked_bytes,
+            blocked,
             sessions,
             share_sessions: ShareSessions::default(),
             fetch_from_followers: extras.fetch_from_followers,
@@ -137,6 +136,9 @@ struct Client {
     /// Limits how many topics this connection may auto-create.
     topics: Meter,
     throttle: Throttle,
+    /// The connection's accounts in the node's memory budget.
+    requests: Account,
+    responses: Account,
     /// Set by the first response that is no part of a login. Until then the connection ends with a reset: franz-go
     /// takes an orderly close without a response for a failed login, and drops its records.
     answered: Arc<SetOnce<()>>,
@@ -160,6 +162,8 @@ impl Client {
             peer,
             topics: handles.cluster.topics().auto_create_meter(),
             throttle: registered.throttle().clone(),
+            requests: registered.account(Share::Requests),
+            responses: registered.account(Share::Responses),
             answered: stream.reset_until(),
             closed: SetOnce::new(),
             rejections: Default::default(),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
-use node_cluster::listening::MemoryPermit;
+use node_base::memory::Charge;
 use node_queues::shares::ShareHandover;
 
 /// One response frame in parts, or several that go out together.
@@ -12,21 +12,21 @@ use node_queues::shares::ShareHandover;
 pub struct Response {
     parts: VecDeque<Bytes>,
     remaining: usize,
-    held: Vec<MemoryPermit>,
+    held: Vec<Charge>,
     /// A share group's records go back uncounted, unless the response is written.
     handovers: Vec<ShareHandover>,
 }
 
 impl Response {
     /// A response of several slices; `held` is released when it is written.
-    pub fn new(parts: Vec<Bytes>, held: Option<MemoryPermit>) -> Self {
+    pub fn new(parts: Vec<Bytes>, held: Option<Charge>) -> Self {
         let parts: VecDeque<Bytes> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         let remaining = parts.iter().map(Bytes::len).sum();
         Self { parts, remaining, held: held.into_iter().collect(), handovers: Vec::new() }
     }
 
     /// A response with records that a share group's member has acquired.
-    pub fn of_share(parts: Vec<Bytes>, held: MemoryPermit, handover: ShareHandover) -> Self {
+    pub fn of_share(parts: Vec<Bytes>, held: Charge, handover: ShareHandover) -> Self {
         Self { handovers: vec![handover], ..Self::new(parts, Some(held)) }
     }
 

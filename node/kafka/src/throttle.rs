@@ -1,10 +1,11 @@
 //! How a quota slows a Kafka client: a Produce stays unread, a fetch gets no records, and responses say for how long.
-//! Invariants: a throttled request holds none of the shared memory budget while it waits; other kinds of request, such
-//! as heartbeats, are never throttled.
+//! Invariants: a request holds no memory while it waits for a rate, and those that wait for a disk quota hold only a
+//! part of it; other kinds of request, such as heartbeats, are never throttled.
 use std::time::Duration;
 
 use bytes::Buf;
 use model::TopicId;
+use node_base::memory::{Account, Charge};
 use node_base::retry::Retry;
 use node_cluster::Base;
 use node_cluster::access::{Rate, Throttle};
@@ -23,8 +24,8 @@ const READ_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// longest is that of an idle connection.
 const UNREAD_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const UNREAD_TIMEOUT_MAX: Duration = Duration::from_secs(600);
-/// The total size of the requests that may wait in a node's memory for a disk quota.
-pub(super) const BLOCKED_BYTES_MAX: usize = 32 << 20;
+/// The requests that wait for a disk quota may hold this fraction of the node's memory for requests.
+const BLOCKED_PARTS: usize = 4;
 
 /// A response's `throttle_time_ms`.
 pub(super) fn time_ms(throttle: &Throttle, rate: Rate) -> i32 {
@@ -43,6 +44,12 @@ pub(super) async fn before_produce(throttle: &Throttle, begun: [&[u8]; 2]) -> Re
     let request_timeout = timeout_of(begun.concat()).unwrap_or(UNREAD_TIMEOUT_MAX);
     let request_timeout = request_timeout.clamp(UNREAD_TIMEOUT_MIN, UNREAD_TIMEOUT_MAX);
     timeout(request_timeout, throttle.wait(Rate::Produce)).await.map_err(|_| Error::Throttled)
+}
+
+/// Charges a request that is to wait for a disk quota, if the `blocked` requests have room for it.
+pub(super) fn charge_blocked(blocked: &Account, bytes: usize) -> Option<Charge> {
+    let charge = blocked.charge(bytes);
+    (blocked.held() <= blocked.capacity() / BLOCKED_PARTS).then_some(charge)
 }
 
 /// Waits until the disk quotas of `topic` have room.

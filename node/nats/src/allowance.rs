@@ -2,7 +2,9 @@
 //! Invariant: publishes that wait for a stream whose majority is gone never keep the connection from being read.
 use std::time::Duration;
 
-use node_cluster::listening::{ConnectionBudget, RequestPermit};
+use node_base::memory::{Charge, Share};
+use node_cluster::RegisteredConnection;
+use node_cluster::listening::Intake;
 use tokio::time::sleep;
 
 use super::client::Client;
@@ -12,24 +14,32 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Allowance<'a> {
     client: &'a Client,
-    own: ConnectionBudget,
+    own: Intake,
     /// Takes over while `own` is full and one of the client's streams has lost its majority.
-    spare: ConnectionBudget,
+    spare: Intake,
 }
 
 /// The memory of one operation, given back on drop.
 pub struct Held {
-    _permit: RequestPermit,
-    /// The operation must not wait for a stream whose majority is gone, or it would fill the spare allowance too.
-    pub is_spare: bool,
+    pub charge: Charge,
+    is_spare: bool,
+}
+
+impl Held {
+    /// Whether the operation may wait for a stream whose majority is gone. It may not if it would fill the spare
+    /// allowance too, or if other clients are short of its memory.
+    pub fn may_wait(&self) -> bool {
+        !self.is_spare && !self.charge.account().is_crowded_by(self.charge.bytes())
+    }
 }
 
 impl<'a> Allowance<'a> {
-    pub fn new(client: &'a Client) -> Self {
-        let budget = &client.shared.budget;
-        Self { client, own: budget.unscaled_connection(), spare: budget.unscaled_connection() }
+    pub fn new(client: &'a Client, registered: &RegisteredConnection) -> Self {
+        let intake = || Intake::new(registered.account(Share::Requests), client.shared.fairness.clone());
+        Self { client, own: intake(), spare: intake() }
     }
 
+    /// Admits an operation as [`Intake::admit`] does, so a long one is charged only in part.
     pub async fn take(&self, bytes: usize) -> Held {
         let majority_gone = async {
             while !self.client.has_stream_without_majority() {
@@ -38,8 +48,8 @@ impl<'a> Allowance<'a> {
         };
         tokio::select! {
             biased;
-            permit = self.own.frame(bytes) => Held { _permit: permit, is_spare: false },
-            () = majority_gone => Held { _permit: self.spare.frame(bytes).await, is_spare: true },
+            charge = self.own.admit(bytes) => Held { charge, is_spare: false },
+            () = majority_gone => Held { charge: self.spare.admit(bytes).await, is_spare: true },
         }
     }
 }

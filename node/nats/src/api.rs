@@ -7,6 +7,7 @@ mod streams;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use node_base::memory::Charge;
 use node_cluster::access::Rate;
 use node_delivery::StreamHandle;
 use node_queues::subjects::{Recipients, ReplyInbox, server_name};
@@ -30,16 +31,18 @@ pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<R
     let began = Instant::now();
     let is_get = asked.contains(".GET.");
     let Some(_turn) = turn(client, is_get, began + WITHIN).await else { return };
-    let _budget =
-        if is_get { Some(client.shared.budget.fetch(client.shared.config.payload_bytes_max).await) } else { None };
+    let account = client.output.account();
+    let mut memory =
+        if is_get { account.take_some(client.shared.config.payload_bytes_max).await } else { account.charge(0) };
     if let Some(names) = asked.strip_prefix("DIRECT.GET.") {
         if let Some(inbox) = inbox {
-            drop(timeout(WITHIN, Box::pin(messages::direct(client, names, request, &inbox))).await);
+            drop(timeout(WITHIN, Box::pin(messages::direct(client, names, request, &inbox, memory))).await);
         }
         return;
     }
 
-    let Ok((kind, outcome)) = timeout(WITHIN, Box::pin(dispatch(client, asked, request))).await else { return };
+    let dispatching = Box::pin(dispatch(client, asked, request, &mut memory));
+    let Ok((kind, outcome)) = timeout(WITHIN, dispatching).await else { return };
     client.shared.metrics().api(LISTENER, kind).observe(began.elapsed(), outcome.is_err());
     client.shared.answered.fetch_add(1, Relaxed);
     client.shared.failed.fetch_add(outcome.is_err().into(), Relaxed);
@@ -56,6 +59,7 @@ pub async fn serve(client: &Client, asked: &str, request: &[u8], inbox: Option<R
             client.quota.throttle.spend(Rate::Consume, answer.len());
         }
         client.answer_only(recipients, &inbox, &[], answer.as_bytes());
+        client.output.adopt(memory);
     }
 }
 
@@ -75,8 +79,8 @@ async fn turn(client: &Client, is_get: bool, until: Instant) -> Option<Semaphore
     }
 }
 
-/// The kind of the response, and its fields.
-async fn dispatch(client: &Client, asked: &str, request: &[u8]) -> (&'static str, Result<Value>) {
+/// The kind of the response, and its fields. `memory` grows to cover a message that the response carries.
+async fn dispatch(client: &Client, asked: &str, request: &[u8], memory: &mut Charge) -> (&'static str, Result<Value>) {
     match asked.split('.').collect::<Vec<_>>()[..] {
         ["INFO"] => ("account_info", streams::account(client).await),
         ["STREAM", "CREATE", name] => ("stream_create", streams::create(client, name, request).await),
@@ -87,7 +91,7 @@ async fn dispatch(client: &Client, asked: &str, request: &[u8]) -> (&'static str
         ["STREAM", "LIST"] => ("stream_list", streams::list(client, request).await),
 
         ["STREAM", "PURGE", name] => ("stream_purge", messages::purge(client, name, request).await),
-        ["STREAM", "MSG", "GET", name] => ("stream_msg_get", messages::get(client, name, request).await),
+        ["STREAM", "MSG", "GET", name] => ("stream_msg_get", messages::get(client, name, request, memory).await),
         ["STREAM", "MSG", "DELETE", name] => ("stream_msg_delete", messages::delete(client, name, request).await),
 
         ["CONSUMER", "CREATE", stream, ref rest @ ..] | ["CONSUMER", "DURABLE", "CREATE", stream, ref rest @ ..] => {

@@ -13,7 +13,7 @@ use super::flow::Flow;
 use super::headers::headers_of;
 use super::receipt::ReplySubjects;
 
-/// A burst ends after so many bytes, which fit many times between a client's free space and its cut-off.
+/// A burst ends after so many bytes, which are fewer than the smallest backlog that gets a client cut off.
 const BURST_BYTES: usize = 16 << 10;
 
 pub struct PageSender<'a> {
@@ -60,6 +60,9 @@ impl<'a> PageSender<'a> {
             unread -= u64::from(delivery.count == 1);
             self.send_one(entry, *delivery, unread)?;
             note_sent(entry.position.offset, *delivery);
+            if self.bytes >= burst_end {
+                flow.client.output.note_paced();
+            }
         }
         Ok(())
     }
@@ -77,7 +80,7 @@ impl<'a> PageSender<'a> {
         let message = Message { subject: &subject, reply, headers: &headers.build(), payload };
 
         let is_received = match &self.receiver {
-            Some(receiver) => receiver.deliver(&message),
+            Some(receiver) => receiver.deliver(&message, None),
             None => flow.send(message, Recipients::ReadersOf(flow.cursor.stream.name())),
         };
         if !is_received {

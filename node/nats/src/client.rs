@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use model::GroupId;
 use model::controller::topology::SubjectStream;
+use node_base::memory::Share;
 use node_cluster::listening::WriteBuffer;
 use node_cluster::{OutageWatch, RegisteredConnection};
 use node_delivery::Delivery;
@@ -61,7 +62,7 @@ impl Client {
         registered: &RegisteredConnection,
     ) -> Self {
         Self {
-            output: Arc::new(WriteBuffer::closing(shared.budget.clone())),
+            output: Arc::new(WriteBuffer::closing(registered.account(Share::Responses))),
             shared,
             session,
             options,

@@ -4,16 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::{BoxFuture, join};
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use model::controller::security::{Authorization, Resource};
 use node_base::platform::{Stop, Stream};
 use node_cluster::RegisteredConnection;
 use node_cluster::access::{AccessError, Read};
 use node_cluster::listening::{WriteError, linger};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use wire::nats::error_line;
 
 use super::client::Client;
@@ -26,7 +26,8 @@ use super::{LISTENER, Shared};
 const MOVE_WITHIN_MS: u64 = 5_000;
 /// A client that is sent away may try the same node first, within this time.
 const RETURN_WITHIN: Duration = Duration::from_secs(3);
-/// A client that makes no progress with its messages for so long is closed as a slow consumer.
+/// A client that makes no progress with its messages for so long is closed as a slow consumer. It is closed sooner if
+/// others wait for its memory.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPIRED: &str = "User Authentication Expired";
 
@@ -65,7 +66,7 @@ async fn converse(
     let (has_answered, answered) = tokio::sync::oneshot::channel();
 
     let reading = async {
-        let mut input = Input::new(&client, jobs, has_answered);
+        let mut input = Input::new(&client, registered, jobs, has_answered);
         let mut has_left = false;
         let ended = tokio::select! {
             biased;
@@ -99,7 +100,8 @@ async fn converse(
         ended
     };
 
-    let writing = client.output.write_all(&mut writer, || sleep(WRITE_TIMEOUT), std::future::pending);
+    let stalled = || timeout(WRITE_TIMEOUT, client.output.displaced()).map(drop);
+    let writing = client.output.write_all(&mut writer, stalled, std::future::pending);
     let (written, ended) = join(writing, working).await;
     match written {
         Ok(()) if !stop.is_stopped() => linger(reader).await,

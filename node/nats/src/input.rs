@@ -3,16 +3,19 @@
 //! quota before it takes any.
 //! Invariant: a request sees what the client has published and acknowledged before, unless that takes `EARLIER`.
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture, join};
+use node_cluster::RegisteredConnection;
 use node_cluster::access::Rate;
+use node_cluster::listening::Upload;
 use node_queues::subjects::{ReplyInbox, SubjectError, SubjectSubscription};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use wire::nats::{self, Message, Next, Operation, error_line};
 
 use super::acks::{self, Acks};
@@ -59,6 +62,7 @@ pub struct Input<'a> {
 impl<'a> Input<'a> {
     pub fn new(
         client: &'a Client,
+        registered: &RegisteredConnection,
         jobs: mpsc::UnboundedSender<BoxFuture<'a, ()>>,
         has_answered: oneshot::Sender<()>,
     ) -> Self {
@@ -66,7 +70,7 @@ impl<'a> Input<'a> {
         Self {
             client,
             jobs,
-            allowance: Allowance::new(client),
+            allowance: Allowance::new(client, registered),
             held: None,
             subscriptions: BTreeMap::new(),
             has_subscribed: false,
@@ -87,7 +91,7 @@ impl<'a> Input<'a> {
     /// Reads until the client has gone. The error is the line that it gets.
     pub async fn read_all(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> Result<(), String> {
         let mut bytes = Vec::with_capacity(FIRST_BYTES);
-        let mut until = None;
+        let mut upload = None;
         let mut pings = Pings::start();
         loop {
             let count = tokio::select! {
@@ -96,8 +100,8 @@ impl<'a> Input<'a> {
                     self.follow(event);
                     continue;
                 }
-                read = timeout_or_never(until, socket.read_buf(&mut bytes)) => read.ok_or(STALE)?.unwrap_or(0),
-                _ = timeout_or_never(self.acks.due(), std::future::pending::<()>()) => {
+                count = read(socket, &mut bytes, upload.as_mut().zip(self.held.as_mut())) => count.ok_or(STALE)?,
+                () = sleep_until_or_never(self.acks.due()) => {
                     self.send_acks().await;
                     continue;
                 }
@@ -117,12 +121,11 @@ impl<'a> Input<'a> {
             if needs > BUFFER_BYTES && self.held.is_none() {
                 self.wait_for_quota().await;
                 self.held = Some(self.allowance.take(needs).await);
-                until = Some(Instant::now() + ARRIVES_WITHIN);
+                upload = Some(Upload::new(needs));
             } else if self.held.is_none() {
-                until = None;
                 bytes.shrink_to(BUFFER_BYTES);
+                bytes.reserve_exact(needs.max(if is_busy { BUFFER_BYTES } else { 0 }).saturating_sub(bytes.len()));
             }
-            bytes.reserve_exact(needs.max(if is_busy { BUFFER_BYTES } else { 0 }).saturating_sub(bytes.len()));
 
             if std::mem::take(&mut self.is_congested) {
                 sleep(CONGESTED).await;
@@ -297,6 +300,9 @@ impl<'a> Input<'a> {
                 published.stream.map(|stream| publish::store(client, stream, message, inbox().ok().flatten(), &held));
             self.begin_earlier(held, join(OptionFuture::from(stored), OptionFuture::from(published.copies)));
         }
+        if let Some(pause) = published.heard.pause {
+            sleep(pause).await;
+        }
         Ok(())
     }
 
@@ -391,10 +397,13 @@ impl<'a> Input<'a> {
     }
 
     async fn hold(&mut self, bytes: usize) -> Held {
-        match self.held.take() {
-            Some(held) => held,
-            None => self.allowance.take(bytes).await,
+        if let Some(held) = self.held.take() {
+            return held;
         }
+        let mut held = self.allowance.take(bytes).await;
+        let uncharged = bytes.saturating_sub(held.charge.bytes());
+        held.charge.add(uncharged);
+        held
     }
 
     fn begin(&self, job: impl Future<Output = ()> + Send + 'a) {
@@ -422,9 +431,23 @@ impl<'a> Input<'a> {
     }
 }
 
-async fn timeout_or_never<T>(until: Option<Instant>, work: impl Future<Output = T>) -> Option<T> {
+/// Reads from the socket, and no further than the end of a `long` operation. Returns 0 if the client has gone, and
+/// `None` if it is too slow. Cancel safe.
+async fn read(
+    socket: &mut (impl AsyncRead + Unpin),
+    bytes: &mut Vec<u8>,
+    long: Option<(&mut Upload, &mut Held)>,
+) -> Option<usize> {
+    let Some((upload, held)) = long else { return Some(socket.read_buf(bytes).await.unwrap_or(0)) };
+    match upload.read(socket, bytes, &mut held.charge, ARRIVES_WITHIN).await {
+        Err(error) if error.kind() == ErrorKind::TimedOut => None,
+        read => Some(read.unwrap_or(0)),
+    }
+}
+
+async fn sleep_until_or_never(until: Option<Instant>) {
     match until {
-        Some(until) => timeout_at(until, work).await.ok(),
-        None => Some(work.await),
+        Some(until) => sleep_until(until).await,
+        None => std::future::pending().await,
     }
 }

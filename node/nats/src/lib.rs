@@ -13,7 +13,7 @@ use node_base::config;
 use node_base::metrics::{ApiMetrics, ListenerLabel};
 use node_base::platform::{Listener, Stop};
 use node_base::tasks::Task;
-use node_cluster::listening::{Budget, ClientListener};
+use node_cluster::listening::ClientListener;
 use node_cluster::{Base, Cluster};
 use node_queues::subjects::Subjects;
 use node_services::ListenerContext;
@@ -62,19 +62,13 @@ pub struct NatsHandles {
 
 /// This protocol's entry of [`node_services::Protocols`].
 pub fn run_listener(context: ListenerContext) -> Task {
-    let ListenerContext { handles, extras, budget, listener, stop } = context;
+    let ListenerContext { handles, extras, listener, stop } = context;
     let handles = NatsHandles { subjects: handles.subjects, cluster: handles.cluster };
-    Box::pin(serve(handles, extras.nats, budget, listener, stop))
+    Box::pin(serve(handles, extras.nats, listener, stop))
 }
 
 /// Serves NATS clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(
-    handles: NatsHandles,
-    config: config::Nats,
-    budget: Budget,
-    listener: Box<dyn Listener>,
-    stop: Stop,
-) {
+pub async fn serve(handles: NatsHandles, config: config::Nats, listener: Box<dyn Listener>, stop: Stop) {
     let listening = ClientListener {
         listener,
         label: LISTENER,
@@ -89,7 +83,6 @@ pub async fn serve(
         situation: watch::Sender::new(info::Situation::of(&handles.cluster)),
         handles,
         config,
-        budget,
         apis,
         moved_at: Mutex::default(),
         pulls: Semaphore::new(PULLS_MAX),
@@ -112,7 +105,6 @@ pub async fn serve(
 struct Shared {
     handles: NatsHandles,
     config: config::Nats,
-    budget: Budget,
     apis: Apis,
     situation: watch::Sender<info::Situation>,
     /// When a drain last closed a connection that was older than the drain.

@@ -37,7 +37,7 @@ pub fn store<'a>(
     let began = Instant::now();
     let stream = client.stream_of(&listening);
     let inbox = inbox.filter(|_| !stream.config.no_ack);
-    let storing = if held.is_spare && client.shared.is_majority_gone(listening.stream.group()) {
+    let storing = if !held.may_wait() && client.shared.is_majority_gone(listening.stream.group()) {
         client.shared.metrics().traffic.subjects.refused.inc();
         Err(Failure::unavailable("the message was not stored: the stream has had no quorum for 5 s"))
     } else {

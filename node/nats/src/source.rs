@@ -1,20 +1,25 @@
 //! Takes a flow's messages from its consumer's named cursor or reader, a page in each round, and waits for more.
 //! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is given back.
 use model::stream::{LeaseVerdict, Receipt};
+use node_base::memory::Charge;
 use node_cluster::access::Rate;
-use node_cluster::listening::MemoryPermit;
-use node_delivery::{Advisory, ByteLimit, ConsumerEvent, Handover, KnownReader, StreamError, TakeRequest, Waiter};
+use node_delivery::{
+    Advisory, ByteLimit, ConsumerEvent, Handover, KnownReader, PullError, StreamError, TakeRequest, Waiter,
+};
 use node_queues::subjects::server_name;
 use tokio::sync::SemaphorePermit;
 
 use super::burst::PageSender;
 use super::carried::Carried;
+use super::client::Client;
 use super::consumer::{AckPolicy, Consumer};
 use super::flow::Flow;
 use super::json;
 
 /// The most bytes of one take.
 const TAKE_BYTES: usize = 1 << 20;
+/// If the next message does not fit into a round's memory, the round is repeated with so many times as much.
+const GROWTH: usize = 4;
 
 pub struct Source<'a> {
     flow: &'a Flow<'a>,
@@ -49,8 +54,18 @@ pub struct Round {
 /// What a round holds of its connection and its node until its page is sent.
 struct Reserved<'a> {
     _turn: Option<SemaphorePermit<'a>>,
-    _memory: MemoryPermit,
+    memory: Charge,
+    /// The most bytes of the page.
     bytes: usize,
+    /// Whether the memory may be too little for one message, so that the first message must fit too.
+    is_short: bool,
+}
+
+impl Reserved<'_> {
+    /// Leaves the memory of a page that is sent to the client's write buffer.
+    fn hand_to(self, client: &Client) {
+        client.output.adopt(self.memory);
+    }
 }
 
 impl<'a> Source<'a> {
@@ -113,18 +128,28 @@ impl<'a> Source<'a> {
 
     /// Takes one page, and sends it.
     pub async fn round(&self, demand: Demand) -> Result<Round, StreamError> {
-        let reserved = tokio::select! {
-            biased;
-            reserved = self.reserve() => reserved,
-            () = self.flow.given_up() => return Ok(Round::default()),
-        };
-        // The rounds that had their turn earlier may have used up the quota.
-        if self.flow.client.quota.is_in_debt(Rate::Consume) {
-            return Ok(Round::default());
-        }
-        match &self.kind {
-            Kind::Cursor(waiter) => self.take(demand.may_wait.then_some(*waiter), demand, reserved).await,
-            Kind::Reader(reader) => Box::pin(self.read(reader, demand, reserved)).await,
+        let mut needed = None;
+        loop {
+            let reserved = tokio::select! {
+                biased;
+                reserved = self.reserve(needed) => reserved,
+                () = self.flow.given_up() => return Ok(Round::default()),
+            };
+            // The rounds that had their turn earlier may have used up the quota.
+            if self.flow.client.quota.is_in_debt(Rate::Consume) {
+                return Ok(Round::default());
+            }
+
+            let is_limited_by_client = demand.bytes.is_some_and(|bytes| bytes <= reserved.bytes);
+            let may_grow = reserved.is_short && !is_limited_by_client;
+            needed = Some(reserved.memory.bytes() * GROWTH);
+            let round = match &self.kind {
+                Kind::Cursor(waiter) => self.take(demand.may_wait.then_some(*waiter), demand, reserved).await,
+                Kind::Reader(reader) => Box::pin(self.read(reader, demand, reserved)).await,
+            };
+            if !may_grow || !matches!(round, Err(StreamError::NotPulled(PullError::TooLarge))) {
+                return round;
+            }
         }
     }
 
@@ -136,8 +161,11 @@ impl<'a> Source<'a> {
     ) -> Result<Round, StreamError> {
         let Self { flow, consumer, .. } = *self;
         let client = flow.client;
-        let (take, fit) = self.request(demand, reserved.bytes);
+        let (take, fit) = self.request(demand, &reserved);
         let permit = flow.permit(consumer)?;
+        if consumer.config.acks.ack_policy == AckPolicy::None {
+            client.output.protect();
+        }
 
         let mut handover = self.handover();
         let mut in_order = client.order.begin(flow.cursor.stream.group(), &flow.cursor.name);
@@ -169,7 +197,8 @@ impl<'a> Source<'a> {
         if sent.is_ok() {
             handover.note_all_sent();
         }
-        drop((page, handover, in_order, reserved));
+        drop((page, handover, in_order));
+        reserved.hand_to(client);
 
         if consumer.yields_name {
             // A durable consumer may have replaced this one while the client was behind.
@@ -187,31 +216,45 @@ impl<'a> Source<'a> {
 
     async fn read(&self, reader: &KnownReader, demand: Demand, reserved: Reserved<'a>) -> Result<Round, StreamError> {
         let flow = self.flow;
-        let (take, fit) = self.request(demand, reserved.bytes);
+        let (take, fit) = self.request(demand, &reserved);
         let permit = flow.permit(self.consumer)?;
         let (page, leased, pull) = flow.client.delivery().readers().pull_reader(&permit, reader, take, fit).await?;
 
         let mut sender = PageSender::new(flow, self.consumer);
         sender.send(&page, &leased, |offset, delivery| pull.note_sent(offset, delivery)).await?;
+        reserved.hand_to(flow.client);
         Ok(Round { messages: sender.messages, bytes: sender.bytes, is_drained: page.left == 0 })
     }
 
-    async fn reserve(&self) -> Reserved<'a> {
+    /// Takes what the node can spare for a page, or else waits for the bytes that are `needed`.
+    async fn reserve(&self, needed: Option<usize>) -> Reserved<'a> {
         let client = self.flow.client;
         client.output.wait_for_space().await;
         let turn = client.turns.acquire().await.ok();
-        let (memory, bytes) = client.shared.budget.fetch(TAKE_BYTES).await;
+
+        let account = client.output.account();
+        let whole = TAKE_BYTES.max(client.shared.config.payload_bytes_max);
+        let memory = if let Some(needed) = needed {
+            let mut memory = account.charge(0);
+            memory.grow(needed.min(whole)).await;
+            memory
+        } else {
+            account.take_some(TAKE_BYTES).await
+        };
+
         // A page of more than a second's worth would make long pauses.
-        let bytes = client.quota.throttle.rate(Rate::Consume).map_or(bytes, |rate| bytes.min(rate as usize));
-        Reserved { _turn: turn, _memory: memory, bytes }
+        let rate = client.quota.throttle.rate(Rate::Consume);
+        let bytes = rate.map_or(memory.bytes(), |rate| memory.bytes().min(rate as usize));
+        Reserved { _turn: turn, is_short: memory.bytes() < whole, memory, bytes }
     }
 
-    fn request(&self, demand: Demand, reserved_bytes: usize) -> (TakeRequest, ByteLimit) {
+    fn request(&self, demand: Demand, reserved: &Reserved<'_>) -> (TakeRequest, ByteLimit) {
         let flow = self.flow;
         let take = TakeRequest { consumer: server_name(flow.client.shared.node_id()), count: demand.messages };
-        let strict = demand.bytes.filter(|bytes| *bytes <= reserved_bytes);
+        let asked = demand.bytes.filter(|bytes| *bytes <= reserved.bytes);
         let overhead = ByteLimit::DELIVERY_BYTES + flow.stream_name().len() + flow.cursor.name.len();
-        (take, ByteLimit { bytes: strict.unwrap_or(reserved_bytes), overhead, is_strict: strict.is_some() })
+        let is_strict = asked.is_some() || reserved.is_short;
+        (take, ByteLimit { bytes: asked.unwrap_or(reserved.bytes), overhead, is_strict })
     }
 
     /// Carries the pull's acknowledgements, unless an ephemeral consumer has taken their consumer's name.

@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use node_cluster::SharedBytes;
 use node_cluster::listening::WriteBuffer;
 use node_queues::subjects::{PushConsumer, Receiver};
 use parking_lot::Mutex;
@@ -57,14 +58,18 @@ impl Counts {
 }
 
 impl Receiver for Subscriber {
-    fn deliver(&self, message: &Message<'_>) -> bool {
+    fn deliver(&self, message: &Message<'_>, shared: Option<&Arc<SharedBytes>>) -> bool {
         let number = self.counts.delivered.fetch_add(1, Ordering::SeqCst) + 1;
         let max = self.counts.max.load(Ordering::SeqCst);
         if number == max {
             let _closed = self.events.send(Event::Ended(self.sid.clone()));
         }
         let message = if self.takes_headers { *message } else { Message { headers: &[], ..*message } };
-        number <= max && self.output.put(|bytes| message.put(bytes, &self.sid))
+        let encode = |bytes: &mut Vec<u8>| match shared {
+            Some(_) => message.put_head(bytes, &self.sid),
+            None => message.put(bytes, &self.sid),
+        };
+        number <= max && self.output.push(encode, shared)
     }
 
     fn offer(&self, source: &PushConsumer) {

@@ -4,6 +4,7 @@
 //! An *interest* says that a node has subscribers for a subject. Each node keeps the interests of all nodes (`table`),
 //! and sends a message once to each interested node (`links`). Subscriptions and their messages exist only in memory. A
 //! message arrives at most once and in its publisher's order, and this module never waits for a subscriber.
+//! `fan_out` bounds the memory of a message with many subscribers.
 //!
 //! Redis channels use the same links and limits, with a separate table (`channels`, ADR 031). Their messages are pushed
 //! into the subscriber's write buffer, which holds them back while a reply is being written.
@@ -22,6 +23,7 @@ mod channel_table;
 mod channels;
 mod consumers;
 mod deleted;
+mod fan_out;
 pub mod jetstream;
 mod links;
 mod push_claim;
@@ -39,8 +41,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use model::NodeId;
-use node_cluster::Base;
+use node_base::memory::{Holder, Share};
 use node_cluster::access::Access;
+use node_cluster::{Base, SharedPool};
 use node_delivery::Delivery;
 use node_peer::rpc::subjects::Interest;
 use parking_lot::RwLock;
@@ -83,6 +86,7 @@ struct Inner {
     state: RwLock<State>,
     last_id: AtomicU64,
     searches: Semaphore,
+    large_messages: SharedPool,
 }
 
 #[derive(Default)]
@@ -112,7 +116,9 @@ impl Subjects {
     pub fn new(queues: Queues, access: Access) -> Self {
         let searches = Semaphore::new(SEARCHES_MAX);
         let last_id = AtomicU64::new(0);
-        Self(Arc::new(Inner { queues, access, state: RwLock::default(), last_id, searches }))
+        let account = queues.memory.account(Share::Responses, Holder::Task("large messages for subscribers"));
+        let large_messages = SharedPool::new(account);
+        Self(Arc::new(Inner { queues, access, state: RwLock::default(), last_id, searches, large_messages }))
     }
 
     pub fn queues(&self) -> &Queues {

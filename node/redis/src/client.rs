@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::security::Operation;
+use node_base::memory::Share;
 use node_cluster::RegisteredConnection;
 use node_cluster::access::{
     Access, AccessError, Action, Caller, Describe, InsecureClientGuard, Permit, Principal, Rate, Read, Throttle,
@@ -56,8 +57,8 @@ struct Login {
 impl Client {
     pub fn new(shared: Arc<Shared>, registered: RegisteredConnection, caller: Caller, via: SocketAddr) -> Self {
         let at_first = Arc::new(caller);
-        let output = Arc::new(Output::new(shared.large_replies.clone()));
-        let subscriber = Subscriber { output: output.clone(), budget: shared.budget.clone() };
+        let output = Arc::new(Output::new(registered.account(Share::Responses)));
+        let subscriber = Subscriber { output: output.clone() };
         Self {
             registered,
             output,
@@ -175,7 +176,7 @@ impl Client {
         }
         drop(reply);
         // A client that has yet to log in gets no budget.
-        self.output.buffer.reserve((!self.is_stranger()).then_some(&self.shared.budget)).await;
+        self.output.buffer.wait_for_reader(!self.is_stranger()).await;
     }
 
     /// Counts the entries that a command has taken or claimed as delivered. If the client has given up on the command,

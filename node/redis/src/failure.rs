@@ -21,7 +21,7 @@ pub enum Failure {
     /// Each command has its own reply to these two.
     NoKey,
     NoGroup,
-    /// The reply is large, and finds no permit. Nothing is sent or changed, and the command runs again with a permit.
+    /// The reply is large, and finds no memory. Nothing is sent or changed, and the command runs again with memory.
     NoMemory,
     /// The cluster does not answer. A change may have been made.
     Unavailable(String),

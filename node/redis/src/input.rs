@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use model::limits::TOKEN_BYTES_MAX;
+use node_base::memory::{Charge, Share};
 use node_cluster::access::Rate;
-use node_cluster::listening::{ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
+use node_cluster::listening::Intake;
 use tokio::io::AsyncReadExt;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wire::resp::{Command, Decoder, Limits, Request, Verb};
 
@@ -34,9 +35,7 @@ pub const STEP_BYTES: usize = 128 << 10;
 /// What a request holds until it is answered.
 #[derive(Default)]
 pub struct Hold {
-    own: Option<OwnedSemaphorePermit>,
-    budget: Vec<RequestPermit>,
-    beyond_budget: Option<MemoryPermit>,
+    charge: Option<Charge>,
     /// Set for a large request.
     since: Option<Arc<Instant>>,
     /// The next request is read when this is dropped.
@@ -65,9 +64,7 @@ pub struct Input<'a> {
     /// When the last read from the socket ended.
     read_at: Instant,
     decoder: Decoder,
-    /// `SMALL_BYTES` of requests need no budget, so that other clients can only slow this one down.
-    own: Arc<Semaphore>,
-    allowance: ConnectionBudget,
+    intake: Intake,
     /// Set while the client has yet to log in.
     login_until: Option<Instant>,
     writes: Writes,
@@ -75,16 +72,14 @@ pub struct Input<'a> {
 
 impl<'a> Input<'a> {
     pub fn new(client: &'a Client, socket: SharedSocket) -> Self {
-        let allowance = client.shared.budget.unscaled_connection();
-        let own = Arc::new(Semaphore::new(SMALL_BYTES));
+        let intake = Intake::new(client.registered.account(Share::Requests), client.shared.fairness.clone());
         Self {
             client,
             socket,
             bytes: BytesMut::new(),
             read_at: Instant::now(),
             decoder: Decoder::default(),
-            own,
-            allowance,
+            intake,
             login_until: None,
             writes: Writes::default(),
         }
@@ -197,7 +192,7 @@ impl<'a> Input<'a> {
             }
 
             while !is_stranger && bytes > covered {
-                timeout(STALL, hold.step(&self.allowance, self.client))
+                timeout(STALL, hold.step(&self.intake, self.client))
                     .await
                     .map_err(|_| late("timed out waiting for memory"))?;
                 covered += STEP_BYTES;
@@ -205,20 +200,19 @@ impl<'a> Input<'a> {
             }
 
             let Some(request) = request else {
-                self.read(self.login_until.or(step_until)).await?;
+                tokio::select! {
+                    biased;
+                    read = self.read(self.login_until.or(step_until)) => read?,
+                    () = hold.displaced() => return Err(late("stalled while others were waiting for memory")),
+                }
                 continue;
             };
             if bytes > SMALL_BYTES {
                 // The rest of the input would keep the large buffer alive.
                 self.bytes = BytesMut::from(&self.bytes[..]);
-            } else if !is_stranger {
-                tokio::select! {
-                    biased;
-                    own = self.own.clone().acquire_many_owned(bytes.max(UNIT_BYTES) as u32) => hold.own = own.ok(),
-                    held = timeout(STALL, self.allowance.frame(bytes)) => {
-                        hold.budget.push(held.map_err(|_| late("timed out waiting for memory"))?);
-                    }
-                }
+            } else if !is_stranger && hold.charge.is_none() {
+                let admitted = timeout(STALL, self.intake.admit(bytes)).await;
+                hold.charge = Some(admitted.map_err(|_| late("timed out waiting for memory"))?);
             }
             return Ok(Received { request, hold, read_at: self.read_at });
         }
@@ -245,17 +239,25 @@ impl Hold {
         Self { turn: self.turn, ..Self::default() }
     }
 
-    /// Requests that are begun could use up the budget and wait for each other, so one at a time may go beyond it.
-    async fn step(&mut self, allowance: &ConnectionBudget, client: &Client) {
-        if self.budget.is_empty() {
-            self.budget.push(allowance.frame(STEP_BYTES).await);
-            self.since = Some(client.note_large_request());
-        } else if self.beyond_budget.is_none() {
-            tokio::select! {
-                biased;
-                held = allowance.frame_beyond_part(STEP_BYTES) => self.budget.push(held),
-                leave = client.shared.budget.beyond() => self.beyond_budget = Some(leave),
-            }
+    /// Whether the request takes memory that other clients are short of.
+    pub fn is_in_the_way(&self) -> bool {
+        self.charge.as_ref().is_some_and(|charge| charge.account().is_crowded_by(charge.bytes()))
+    }
+
+    /// Charges the next step of a large request.
+    async fn step(&mut self, intake: &Intake, client: &Client) {
+        if let Some(charge) = &mut self.charge {
+            return charge.grow(STEP_BYTES).await;
+        }
+        self.charge = Some(intake.admit(STEP_BYTES).await);
+        self.since = Some(client.note_large_request());
+    }
+
+    /// Ends if the client stalls within a large request while others wait for memory.
+    async fn displaced(&self) {
+        match &self.charge {
+            Some(charge) => charge.account().displaced().await,
+            None => std::future::pending().await,
         }
     }
 }

@@ -14,7 +14,7 @@ use node_base::metrics::ListenerLabel;
 use node_base::platform::{Listener, Stop};
 use node_base::tasks::Task;
 use node_cluster::access::Access;
-use node_cluster::listening::{Budget, ClientListener};
+use node_cluster::listening::ClientListener;
 use node_cluster::{Base, Cluster};
 use node_queues::Queues;
 use node_queues::keys::Keys;
@@ -55,7 +55,7 @@ pub struct RedisHandles {
 
 /// This protocol's entry of [`node_services::Protocols`].
 pub fn run_listener(context: ListenerContext) -> Task {
-    let ListenerContext { handles, extras, budget, listener, stop } = context;
+    let ListenerContext { handles, extras, listener, stop } = context;
     let handles = RedisHandles {
         access: handles.access,
         queues: handles.queues,
@@ -63,17 +63,11 @@ pub fn run_listener(context: ListenerContext) -> Task {
         cluster: handles.cluster,
         subjects: handles.subjects,
     };
-    Box::pin(serve(handles, extras.redis, budget, listener, stop))
+    Box::pin(serve(handles, extras.redis, listener, stop))
 }
 
 /// Serves Redis clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(
-    handles: RedisHandles,
-    config: config::Redis,
-    budget: Budget,
-    listener: Box<dyn Listener>,
-    stop: Stop,
-) {
+pub async fn serve(handles: RedisHandles, config: config::Redis, listener: Box<dyn Listener>, stop: Stop) {
     let listening = ClientListener {
         listener,
         label: LISTENER,
@@ -85,12 +79,10 @@ pub async fn serve(
     let shared = Arc::new(Shared {
         handles,
         config,
-        budget,
         block_entries: AtomicU64::new(BLOCK_ENTRIES),
         stats: stats::Stats::default(),
         running: transactions::Running::default(),
         transaction_steps: Arc::new(Semaphore::new(steps)),
-        large_replies: Arc::new(Semaphore::new(output::LARGE_REPLIES_MAX)),
     });
     let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
     let rejection =
@@ -102,15 +94,12 @@ pub async fn serve(
 pub struct Shared {
     handles: RedisHandles,
     config: config::Redis,
-    budget: Budget,
     /// A trim with `~` takes whole blocks of so many entries.
     block_entries: AtomicU64,
     stats: stats::Stats,
     running: transactions::Running,
     /// The steps of the budget that transactions may still take.
     transaction_steps: Arc<Semaphore>,
-    /// The permits for large replies that the budget does not cover yet.
-    large_replies: Arc<Semaphore>,
 }
 
 impl Shared {

@@ -1,78 +1,80 @@
 //! The replies of a connection on their way to the client. Bounded: whoever puts a reply waits while too many bytes are
-//! unread, and a client that reads nothing for `STALL` is dropped. Invariant: a large reply has one of the node's few
-//! permits until the budget covers it or it is written; a command that waits for a permit keeps no entries.
+//! unread. A client that reads nothing is dropped after `STALL`, or sooner if others wait for its memory.
+//! Invariants: a large reply is charged before it is put, and a command that waits for memory keeps no entries.
 //! Messages of channels never wait, and never land inside a reply.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use node_base::memory::{Account, Charge};
 use node_cluster::SharedBytes;
-use node_cluster::listening::{Budget, FREE_BYTES, WriteBuffer, WriteError};
+use node_cluster::listening::{WriteBuffer, WriteError};
 use node_queues::subjects::{ChannelMessage, ChannelReceiver};
 use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
+use wire::Decimal;
 use wire::resp::{Protocol, Reply, put_bulk, put_push};
 
 use super::failure::{Failure, Result};
 
 /// How long a client may leave its replies unread, or its commands waiting behind a blocked one.
 pub const STALL: Duration = Duration::from_secs(180);
-/// How long a client has for a step of a request or a reply, while it holds memory that others wait for.
+/// How long a client has for a step of a large request.
 pub const STEP_WITHIN: Duration = Duration::from_secs(10);
-/// The replies of more than `FREE_BYTES` that a node keeps beyond its budget, since their size is not known ahead.
-pub const LARGE_REPLIES_MAX: usize = 8;
-/// The most bytes around a string.
-const BULK_FRAME_BYTES: usize = 16;
+/// A reply up to this size never waits for memory.
+const SMALL_BYTES: usize = 16 << 10;
 
 pub struct Output {
     pub buffer: WriteBuffer,
-    large_replies: Arc<Semaphore>,
     state: Mutex<State>,
     is_resp3: AtomicBool,
 }
 
-#[derive(Default)]
+/// The reply of the running command.
 struct State {
-    /// The bytes that the running command has gathered; beyond `FREE_BYTES` it has a permit.
+    /// The bytes that are gathered and not put. Beyond `SMALL_BYTES`, `charge` covers them.
     kept: usize,
-    permit: Option<OwnedSemaphorePermit>,
+    charge: Charge,
+    /// The most bytes that the command has failed to keep.
+    wanted: usize,
 }
 
 impl Output {
-    pub fn new(large_replies: Arc<Semaphore>) -> Self {
-        Self {
-            buffer: WriteBuffer::default(),
-            large_replies,
-            state: Mutex::default(),
-            is_resp3: AtomicBool::new(false),
-        }
+    /// `account` is the connection's account in `Share::Responses`.
+    pub fn new(account: Account) -> Self {
+        let state = Mutex::new(State { kept: 0, charge: account.charge(0), wanted: 0 });
+        Self { buffer: WriteBuffer::new(account), state, is_resp3: AtomicBool::new(false) }
     }
 
-    /// Counts further bytes of the running command's reply. After a failure the command drops them, calls
-    /// [`Self::wait_for_permit`], and reads them again.
+    /// Counts further bytes of the running command's reply. After a failure the command drops what it has gathered,
+    /// calls [`Self::wait_for_memory`], and reads again.
     pub fn keep(&self, bytes: usize) -> Result<()> {
         let mut state = self.state.lock();
-        if state.kept + bytes > FREE_BYTES && state.permit.is_none() {
-            state.permit = Some(self.large_replies.clone().try_acquire_owned().map_err(|_| Failure::NoMemory)?);
+        let total = state.kept + bytes;
+        if total > SMALL_BYTES && !state.charge.try_cover(total) {
+            state.wanted = state.wanted.max(total);
+            return Err(Failure::NoMemory);
         }
-        state.kept += bytes;
+        state.kept = total;
         Ok(())
     }
 
-    pub async fn wait_for_permit(&self) {
-        if self.state.lock().permit.is_none() {
-            let permit = self.large_replies.clone().acquire_owned().await.ok();
-            self.state.lock().permit = permit;
-        }
+    /// Waits for the bytes that [`Self::keep`] has refused.
+    pub async fn wait_for_memory(&self) {
+        let wanted = self.state.lock().wanted;
+        self.release();
+        let mut charge = self.buffer.account().charge(0);
+        charge.grow(wanted).await;
+        *self.state.lock() = State { kept: 0, charge, wanted };
     }
 
-    /// The running command keeps nothing: what it has gathered is dropped, or put and reserved.
+    /// The running command keeps nothing: what it has gathered is dropped or put.
     pub fn release(&self) {
         let mut state = self.state.lock();
         state.kept = 0;
-        state.permit = None;
+        state.wanted = 0;
+        state.charge.shrink_to(0);
     }
 
     pub fn protocol(&self) -> Protocol {
@@ -95,6 +97,12 @@ impl Output {
             reply.put(bytes, self.protocol());
             added = bytes.len() - before;
         });
+
+        if added > SMALL_BYTES {
+            let mut state = self.state.lock();
+            state.kept = state.kept.saturating_sub(added);
+            self.buffer.adopt(state.charge.split(added));
+        }
         added
     }
 
@@ -102,45 +110,36 @@ impl Output {
         self.buffer.write_all(writer, || self.stalled(), std::future::pending).await
     }
 
-    /// Ends after `STALL`, or sooner if the client has a permit and none is left for others.
     async fn stalled(&self) {
-        let holds_up_others = async {
-            sleep(STEP_WITHIN).await;
-            while self.state.lock().permit.is_none() || self.large_replies.available_permits() > 0 {
-                sleep(STEP_WITHIN).await;
-            }
-        };
-        let _either_way = timeout(STALL, holds_up_others).await;
+        let _either_way = timeout(STALL, self.buffer.displaced()).await;
     }
 }
 
 /// A connection as its subscriptions reach it.
 pub struct Subscriber {
     pub output: Arc<Output>,
-    pub budget: Budget,
 }
 
 impl ChannelReceiver for Subscriber {
-    fn deliver(&self, message: ChannelMessage<'_>, pattern: Option<&[u8]>, shared: &mut Option<Arc<SharedBytes>>) {
+    fn deliver(&self, message: ChannelMessage<'_>, pattern: Option<&[u8]>, shared: Option<&Arc<SharedBytes>>) {
         let ChannelMessage { channel, is_sharded, payload } = message;
-        let words: &[&[u8]] = match pattern {
-            Some(pattern) => &[b"pmessage".as_slice(), pattern, channel, payload],
-            None if is_sharded => &[b"smessage".as_slice(), channel, payload],
-            None => &[b"message".as_slice(), channel, payload],
+        let head: &[&[u8]] = match pattern {
+            Some(pattern) => &[b"pmessage".as_slice(), pattern, channel],
+            None if is_sharded => &[b"smessage".as_slice(), channel],
+            None => &[b"message".as_slice(), channel],
         };
-        let is_large = payload.len() > FREE_BYTES;
-        if is_large && shared.is_none() {
-            let mut bytes = Vec::with_capacity(payload.len() + BULK_FRAME_BYTES);
-            put_bulk(&mut bytes, payload);
-            *shared = Some(self.budget.share(bytes));
-        }
-
-        let own = if is_large { &words[..words.len() - 1] } else { words };
         let encode = |bytes: &mut Vec<u8>| {
-            put_push(bytes, words.len(), self.output.protocol());
-            own.iter().for_each(|word| put_bulk(bytes, word));
+            put_push(bytes, head.len() + 1, self.output.protocol());
+            head.iter().for_each(|word| put_bulk(bytes, word));
+            if shared.is_some() {
+                bytes.push(b'$');
+                bytes.extend_from_slice(Decimal::of(payload.len() as u64).as_bytes());
+                bytes.extend_from_slice(b"\r\n");
+            } else {
+                put_bulk(bytes, payload);
+            }
         };
-        self.output.buffer.push(&self.budget, encode, shared.clone());
+        self.output.buffer.push(encode, shared);
     }
 }
 
@@ -158,40 +157,51 @@ pub fn bytes_of(reply: &Reply) -> usize {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use node_base::config::Limits;
+    use node_base::memory::{Holder, Memory, Share};
     use tokio::time::Instant;
 
     use super::*;
 
-    fn two_with_one_permit() -> [Output; 2] {
-        let permits = Arc::new(Semaphore::new(1));
-        [(); 2].map(|()| Output::new(permits.clone()))
+    const MIB: usize = 1 << 20;
+
+    /// Two clients of a node with one mebibyte for responses.
+    fn two_clients() -> [Output; 2] {
+        let memory = Memory::new(&Limits { request_memory_bytes: MIB, ..Limits::default() });
+        [1, 2].map(|id| Output::new(memory.account(Share::Responses, Holder::Connection(id))))
+    }
+
+    async fn put_above_the_share(output: &Output) {
+        assert_eq!(output.keep(2 * MIB), Err(Failure::NoMemory));
+        output.wait_for_memory().await;
+        assert_eq!(output.keep(2 * MIB), Ok(()));
+        output.put(&Reply::Encoded(vec![0; 2 * MIB]));
+        output.release();
     }
 
     #[tokio::test]
-    async fn large_replies_take_turns_and_small_ones_pass() {
-        let [first, second] = two_with_one_permit();
-        assert_eq!(first.keep(FREE_BYTES + 1), Ok(()));
-        assert_eq!(second.keep(FREE_BYTES), Ok(()));
-        assert_eq!(second.keep(1), Err(Failure::NoMemory));
-        assert_eq!(second.wait_for_permit().now_or_never(), None);
-
-        first.release();
-        second.wait_for_permit().await;
-        assert_eq!(second.keep(8 << 20), Ok(()));
-        assert_eq!(first.keep(FREE_BYTES + 1), Err(Failure::NoMemory));
+    async fn replies_above_the_share_take_turns_and_smaller_ones_pass() {
+        let [first, second] = two_clients();
+        put_above_the_share(&first).await;
+        assert_eq!(second.keep(MIB / 2), Ok(()));
+        assert_eq!(second.keep(MIB), Err(Failure::NoMemory));
+        assert_eq!(second.wait_for_memory().now_or_never(), None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_does_not_read_is_dropped_sooner_if_it_has_the_last_permit() {
-        let [large, small] = two_with_one_permit();
-        for (output, bytes, stall_timeout) in [(&large, FREE_BYTES + 1, STEP_WITHIN), (&small, FREE_BYTES, STALL)] {
-            output.keep(bytes).unwrap();
-            output.put(&Reply::Encoded(vec![0; bytes]));
+    async fn a_client_that_does_not_read_gives_way_unless_it_would_lose_messages() {
+        for (is_protected, seconds) in [(false, 1), (true, STALL.as_secs())] {
+            let [frozen, healthy] = two_clients();
+            if is_protected {
+                frozen.buffer.protect();
+            }
+            put_above_the_share(&frozen).await;
 
             let (mut writer, _unread) = tokio::io::duplex(1);
             let began = Instant::now();
-            assert!(matches!(output.write_all(&mut writer).await, Err(WriteError::Slow)));
-            assert_eq!(began.elapsed().as_secs(), stall_timeout.as_secs());
+            let (written, ()) = tokio::join!(frozen.write_all(&mut writer), put_above_the_share(&healthy));
+            assert!(matches!(written, Err(WriteError::Slow)));
+            assert_eq!(began.elapsed().as_secs(), seconds);
         }
     }
 }

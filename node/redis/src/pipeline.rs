@@ -66,12 +66,12 @@ struct Job {
     read_at: Instant,
     began: Instant,
     is_in_exec: bool,
-    _hold: Hold,
+    hold: Hold,
 }
 
 impl Job {
     fn new(command: &'static Command, words: Vec<Bytes>, hold: Hold, read_at: Instant) -> Self {
-        Self { command, words, read_at, began: Instant::now(), is_in_exec: false, _hold: hold }
+        Self { command, words, read_at, began: Instant::now(), is_in_exec: false, hold }
     }
 
     fn arguments(&self) -> Words<'_> {
@@ -92,6 +92,15 @@ impl Job {
             Verb::XAckDel => deletion::Permits::of(client, &mut self.arguments()).is_ok(),
             _ => false,
         }
+    }
+
+    /// Whether this is a large XADD that would wait for a stream without a majority, while others need its memory.
+    fn is_stranded(&self, client: &Client) -> bool {
+        if self.command.verb != Verb::XAdd || !self.hold.is_in_the_way() {
+            return false;
+        }
+        let stream = self.arguments().name().and_then(|key| client.stream(Write, key));
+        stream.is_ok_and(|stream| client.shared.is_majority_gone(stream.group()))
     }
 
     /// Sends a SET on its way, if it can share a commit. Within EXEC none does, since each may yet be denied.
@@ -134,7 +143,7 @@ impl Job {
                 Err(Failure::NoMemory) => {}
                 result => return result,
             }
-            client.output.wait_for_permit().await;
+            client.output.wait_for_memory().await;
         }
     }
 }
@@ -239,7 +248,7 @@ impl<'a> Pipeline<'a> {
             None => self.begin(Job::new(command, request.words, hold, read_at)).await,
             Some(transaction) => {
                 drop(hold);
-                match transaction.queue(&self.client.shared, command, request).await {
+                match transaction.queue(self.client, command, request).await {
                     Ok(()) => answer(self.client, Ok(Reply::Status("QUEUED"))).await,
                     Err(failure) => self.reject(failure).await,
                 }
@@ -291,6 +300,12 @@ impl<'a> Pipeline<'a> {
     }
 
     async fn begin(&mut self, job: Job) -> Flow {
+        if job.is_stranded(self.client) {
+            drop(job);
+            self.leave_running(0).await?;
+            return Err(End::Failed("the stream has had no quorum for 5 s, and memory is short".to_owned()));
+        }
+
         let running_max = if self.must_wait(&job) { 0 } else { RUNNING_MAX - 1 };
         self.leave_running(running_max).await?;
         if self.running.is_empty() {

@@ -5,22 +5,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use node_cluster::listening::MemoryPermit;
+use node_base::memory::{Charge, Share};
 use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use wire::resp::{Command, Request};
 
-use super::Shared;
+use super::client::Client;
 use super::failure::{Failure, Result};
 use super::input::STEP_BYTES;
 
 /// A transaction may hold 1/`PART` of the budget, and `FREE_BYTES` besides.
 const PART: usize = 8;
-/// All together may hold 1/`PART_OF_ALL`, which leaves large requests half of their share.
+/// All together may hold 1/`PART_OF_ALL`, since an idle client keeps its transaction for ever.
 pub const PART_OF_ALL: usize = 4;
 const FREE_BYTES: usize = 16 << 10;
 /// How long a command waits for memory: other transactions may hold theirs for ever.
 const MEMORY_WITHIN: Duration = Duration::from_secs(10);
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a woken reader waits for a transaction, whose client may be slow.
 const READER_WAITS: Duration = Duration::from_secs(1);
 
@@ -35,15 +36,17 @@ pub struct Transaction {
     /// A command was rejected, so none will run.
     pub is_spoiled: bool,
     bytes: usize,
-    budget: Vec<(OwnedSemaphorePermit, MemoryPermit)>,
+    steps: Vec<OwnedSemaphorePermit>,
+    /// In an account of its own, or the connection's next request would wait for the transaction to end.
+    charge: Option<Charge>,
 }
 
 impl Transaction {
-    pub async fn queue(&mut self, shared: &Shared, command: &'static Command, request: Request) -> Result<()> {
+    pub async fn queue(&mut self, client: &Client, command: &'static Command, request: Request) -> Result<()> {
         if self.is_spoiled {
             return Ok(());
         }
-        let bytes_max = shared.config().limits.request_memory_bytes / PART;
+        let bytes_max = client.shared.config().limits.request_memory_bytes / PART;
         self.bytes += request.bytes + size_of::<Queued>();
         if self.bytes > bytes_max {
             return Err(Failure::err(format!(
@@ -51,17 +54,23 @@ impl Transaction {
             )));
         }
 
-        while self.bytes > FREE_BYTES + self.budget.len() * STEP_BYTES {
+        while self.bytes > FREE_BYTES + self.steps.len() * STEP_BYTES {
+            let bytes = (self.steps.len() + 1) * STEP_BYTES;
+            let charge = self.charge.get_or_insert_with(|| client.registered.account(Share::Requests).charge(0));
             let step = async {
-                let leave = shared.transaction_steps.clone().acquire_owned().await.ok()?;
-                Some((leave, shared.budget.frame(STEP_BYTES).await))
+                let permit = client.shared.transaction_steps.clone().acquire_owned().await.ok()?;
+                // Waiting in the share could give the transaction the overdraft, which it might never return.
+                while !charge.try_cover(bytes) {
+                    sleep(MEMORY_CHECK_INTERVAL).await;
+                }
+                Some(permit)
             };
             let full = || {
                 Failure::Refused(
                     "OOM other clients are using all of this node's transaction memory: try again later".to_owned(),
                 )
             };
-            self.budget.push(timeout(MEMORY_WITHIN, step).await.ok().flatten().ok_or_else(full)?);
+            self.steps.push(timeout(MEMORY_WITHIN, step).await.ok().flatten().ok_or_else(full)?);
         }
         // A slice would keep its whole read buffer.
         let words = request.words.iter().map(|word| Bytes::copy_from_slice(word)).collect();

@@ -166,7 +166,6 @@ async fn promised_bytes_that_never_come_cost_nothing() {
     drop(waiting);
 }
 
-/// Two such requests use up the memory budget for large requests, and would block all others while they wait.
 #[tokio::test]
 async fn a_client_that_announces_a_large_frame_and_stalls_is_soon_disconnected() {
     let _turn = turn().await;

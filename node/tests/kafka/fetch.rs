@@ -137,7 +137,7 @@ async fn the_last_bytes_of_a_large_answer_are_not_worth_another_partition() {
     }
 }
 
-/// The node's memory budget fits only one reader's response at a time.
+/// The node's memory budget fits only a few responses at a time.
 #[tokio::test]
 async fn many_readers_of_a_batch_larger_than_their_part_take_turns() {
     let node = start_with(|config| {

@@ -228,7 +228,7 @@ async fn large_batches_pass_where_the_budget_is_small() {
     futures::future::join_all(senders).await;
 }
 
-/// The request is twice the memory budget that all large requests share.
+/// The request exceeds the part of the memory budget that large requests can use.
 #[tokio::test]
 async fn a_request_that_is_longer_than_the_budget_passes() {
     let node = start_with(|config| config.limits.request_memory_bytes = 1 << 20).await;

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use model::NodeId;
 use model::controller::Image;
 use model::record::BatchKind;
+use node_base::memory::Charge;
 use node_cluster::access::{Permit, Rate, Read};
-use node_cluster::listening::MemoryPermit;
 use node_cluster::log::{Isolation, RackReader, ReadRequest, ReadResult, SKIPPED_BYTES_MAX, StoredBatch};
 use node_cluster::{Error as BaseError, Leader, PartitionRef};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -41,7 +41,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) async fn answer(call: Call, body: Bytes) -> Result<Option<Response>, Error> {
     let request: FetchRequest = messages::decode_request(call.version, body)?;
-    let encode = |response: FetchResponse, held: Option<MemoryPermit>| {
+    let encode = |response: FetchResponse, held: Option<Charge>| {
         encode_fetch_response(call.correlation_id, call.version, &response).map(|parts| Response::new(parts, held))
     };
     let accepted = match call.shared.sessions.accept(&request, call.version >= TOPIC_IDS_FROM) {
@@ -96,7 +96,7 @@ struct Round {
 }
 
 /// Reads until there is enough to answer or the client's time is over. `None` if a quota has used up that time.
-async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option<(Round, MemoryPermit)> {
+async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option<(Round, Charge)> {
     let deadline = wait_deadline(request.max_wait_ms);
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(call.shared.limits.fetch_bytes_max);
     let max_bytes = throttle::fetch_bytes(&call.client.throttle, max_bytes);
@@ -113,17 +113,17 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option
         if !throttle::before_fetch(&call.client, deadline).await {
             return None;
         }
-        let (mut held, granted) = call.shared.budget.fetch(max_bytes).await;
+        let mut held = call.client.responses.take_some(max_bytes.max(1)).await;
+        let granted = held.bytes();
         if access.changes() != changes {
             changes = access.changes();
             found = find_all(call, wanted);
         }
         let mut round = read_all(call, request, wanted, &found, granted).await;
-        if round.bytes > granted {
-            // The first batch exceeds the reserved memory: reserve enough and read again.
+        if !held.try_cover(round.bytes) {
+            // The first batch exceeds the free memory: wait for enough, and read again.
             let bytes = std::mem::take(&mut round).bytes;
-            drop(held);
-            held = call.shared.budget.fetch_whole(bytes).await;
+            held.retake(bytes).await;
             round = read_all(call, request, wanted, &found, granted).await;
         }
         // Reading takes time, in which a permission may have ended.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::NodeId;
+use node_base::memory::Charge;
 use node_cluster::access::Rate;
-use node_cluster::listening::MemoryPermit;
 use node_delivery::{Acquired, AcquiredRange};
 use node_queues::shares::{AcquireLimit, PartitionResponse, ShareFetch};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -102,15 +102,14 @@ fn accept(call: &Call, request: &ShareFetchRequest, named: &Acknowledgements) ->
     Ok(step?)
 }
 
-/// Acknowledges, and makes attempts until one is due or the client's time is over. Returns the memory of the last one,
-/// and the bytes that it stands for.
+/// Acknowledges, and makes attempts until one is due or the client's time is over. Returns the memory of the last one.
 async fn acquire(
     call: &Call,
     request: &ShareFetchRequest,
     fetch: &mut ShareFetch<'_>,
     partitions: usize,
     deadline: Instant,
-) -> Option<(MemoryPermit, usize)> {
+) -> Option<Charge> {
     let records = if request.is_renew_ack { 0 } else { usize::try_from(request.max_records).unwrap_or(0) };
     // As in Kafka, no first batch exceeds a limit of 0 bytes. An immediate response would make the client spin.
     if request.max_bytes <= 0 && records > 0 && partitions > 0 {
@@ -129,11 +128,11 @@ async fn acquire(
     loop {
         let memory = async {
             call.client.throttle.wait(Rate::Consume).await;
-            call.shared.budget.fetch(bytes_max).await
+            call.client.responses.take_some(bytes_max.max(1)).await
         };
         let memory = timeout_at(memory_deadline, memory).await.ok();
         let limit = match &memory {
-            Some((_, bytes)) if !call.client.closed.initialized() => AcquireLimit { records, is_exact, bytes: *bytes },
+            Some(held) if !call.client.closed.initialized() => AcquireLimit { records, is_exact, bytes: held.bytes() },
             _ => AcquireLimit::default(),
         };
         fetch.acquire(limit).await;
@@ -159,21 +158,21 @@ async fn acquire(
 async fn keep(
     call: &Call,
     partitions: &mut [PartitionResponse],
-    memory: Option<(MemoryPermit, usize)>,
+    memory: Option<Charge>,
     deadline: Instant,
-) -> Option<MemoryPermit> {
+) -> Option<Charge> {
     let mut bytes = 0;
     for acquired in partitions.iter().filter_map(|partition| partition.acquired.as_ref().ok()) {
         bytes += acquired.batches.iter().map(|batch| batch.bytes.len()).sum::<usize>();
     }
-    let (mut held, granted) = memory.filter(|_| bytes > 0)?;
-    let memory = if bytes <= granted {
+    let mut held = memory.filter(|_| bytes > 0)?;
+    let memory = if held.try_cover(bytes) {
         held.shrink_to(bytes);
         Some(held)
     } else {
-        // The first batch exceeds the reserved memory.
-        drop(held);
-        timeout_at(deadline, call.shared.budget.fetch_whole(bytes)).await.ok()
+        // The first batch exceeds the free memory.
+        let is_covered = timeout_at(deadline, held.retake(bytes)).await.is_ok();
+        is_covered.then_some(held)
     };
 
     let memory = memory.filter(|_| !call.client.closed.initialized());

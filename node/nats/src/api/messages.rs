@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use model::stream::UnmetCondition;
 use model::subject;
+use node_base::memory::Charge;
 use node_cluster::access::{Delete, Describe, Permit, Rate, Read};
 use node_delivery::{RangeBound, ReadRange, StreamEntry};
 use node_queues::subjects::{PurgeRequest, Recipients, ReplyInbox};
@@ -65,26 +66,29 @@ impl Request {
     }
 }
 
+/// Finds a message, and makes `memory` cover it. If that takes a wait, the message is read again afterward.
 async fn find(
     client: &Client,
     stream: &Permit<Read, node_delivery::StreamHandle>,
     request: &Request,
+    memory: &mut Charge,
 ) -> Result<StreamEntry> {
     let (span, pattern) = request.span()?;
-    client
-        .delivery()
-        .streams()
-        .search(stream, span, pattern)
-        .await?
-        .entries
-        .into_iter()
-        .next()
-        .ok_or_else(Failure::no_message)
+    loop {
+        let entries = client.delivery().streams().search(stream, span, pattern).await?.entries;
+        let entry = entries.into_iter().next().ok_or_else(Failure::no_message)?;
+        let bytes = entry.record.value.as_deref().unwrap_or_default().len();
+        if memory.try_cover(bytes) {
+            return Ok(entry);
+        }
+        drop(entry);
+        memory.retake(bytes).await;
+    }
 }
 
-pub async fn get(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
+pub async fn get(client: &Client, name: &str, request: &[u8], memory: &mut Charge) -> Result<Value> {
     let stream = client.session.stream_for(Read, name).await?;
-    let entry = find(client, &stream, &json::parse(request)?).await?;
+    let entry = find(client, &stream, &json::parse(request)?, memory).await?;
 
     let time = json::time(Some(entry.record.timestamp_ms));
     let subject = entry.subject(name);
@@ -99,7 +103,7 @@ pub async fn get(client: &Client, name: &str, request: &[u8]) -> Result<Value> {
 }
 
 /// Answers with the message itself. `names` is the stream's name, and may go on with the subject whose last is wanted.
-pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyInbox) {
+pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyInbox, mut memory: Charge) {
     let (name, last) = names.split_once('.').unwrap_or((names, ""));
     let finding = async {
         let stream = client.session.stream_for(Read, name).await?;
@@ -118,7 +122,7 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
         if request.is_empty() {
             return Err(Failure::bad_request("Empty Request"));
         }
-        find(client, &stream, &request).await
+        find(client, &stream, &request, &mut memory).await
     };
 
     let began = Instant::now();
@@ -150,6 +154,7 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
     client.quota.throttle.spend(Rate::Consume, headers.len() + payload.len());
     client.output.wait_for_space().await;
     client.answer_only(Recipients::ReadersOf(name), inbox, &headers, payload);
+    client.output.adopt(memory);
 }
 
 fn rejects_direct(client: &Client, stream: &node_delivery::StreamHandle) -> bool {

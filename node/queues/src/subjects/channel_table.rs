@@ -19,9 +19,9 @@ pub struct ChannelMessage<'a> {
 
 /// Where a client's messages go. Called while the table is locked, so it must neither wait nor subscribe.
 pub trait ChannelReceiver: Send + Sync {
-    /// `pattern` is set if the subscription is to a pattern. In `shared`, the message's first receiver leaves a copy of
-    /// a large payload for the others.
-    fn deliver(&self, message: ChannelMessage<'_>, pattern: Option<&[u8]>, shared: &mut Option<Arc<SharedBytes>>);
+    /// `pattern` is set if the subscription is to a pattern. `shared`, if given, is sent in place of the payload and
+    /// the line end behind it.
+    fn deliver(&self, message: ChannelMessage<'_>, pattern: Option<&[u8]>, shared: Option<&Arc<SharedBytes>>);
 }
 
 /// A subscription of this node.

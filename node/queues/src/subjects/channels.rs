@@ -3,6 +3,7 @@
 //! Invariant: a subscription gets only the messages that its caller may read now, whatever its pattern.
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use model::NodeId;
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use wire::resp::Glob;
 
 use super::channel_table::{ChannelMessage, ChannelReceiver, LocalSubscriber, Subscribers};
+use super::fan_out::FanOut;
 use super::{SESSION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX, Subjects, TEXT_WEIGHT, WORD_BYTES};
 
 /// The longest channel or pattern, since each message is matched with every pattern.
@@ -105,7 +107,7 @@ impl Subjects {
         self.metrics.traffic.channels.published.inc();
 
         let mut nodes = Vec::new();
-        let count = self.deliver_to_channel(message, |node| nodes.push(node));
+        let (count, pause) = self.deliver_to_channel(message, |node| nodes.push(node));
         // This may be the reply to a request that has overtaken its client's SUBSCRIBE on the way here.
         if count == 0 {
             nodes = self.served_nodes();
@@ -115,24 +117,31 @@ impl Subjects {
             nodes.dedup();
         }
         self.forward_to_channel(&nodes, message).await;
+        if let Some(pause) = pause {
+            tokio::time::sleep(pause).await;
+        }
         Ok(count)
     }
 
     /// Hands a message to this node's subscribers, and calls `elsewhere` with each node of the others. Returns how many
-    /// there are in all.
-    pub(super) fn deliver_to_channel(&self, message: ChannelMessage<'_>, mut elsewhere: impl FnMut(NodeId)) -> usize {
+    /// there are in all, and how long the publisher should pause.
+    pub(super) fn deliver_to_channel(
+        &self,
+        message: ChannelMessage<'_>,
+        mut elsewhere: impl FnMut(NodeId),
+    ) -> (usize, Option<Duration>) {
         let mut count = 0;
-        let mut shared = None;
+        let fan_out = FanOut::new(&self.0.large_messages, message.payload);
         self.0.state.read().channels.each(message, |subscribers, pattern| {
             for LocalSubscriber { caller, receiver } in subscribers.locals.values() {
                 if self.0.access.authorize(caller, Read, ChannelName(message.channel)).is_ok() {
-                    receiver.deliver(message, pattern, &mut shared);
+                    receiver.deliver(message, pattern, fan_out.add_receiver());
                 }
             }
             subscribers.nodes.keys().copied().for_each(&mut elsewhere);
             count += subscribers.count();
         });
-        count
+        (count, fan_out.pause())
     }
 
     /// How many names have a subscriber in the cluster.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::iter::repeat_n;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::NodeId;
 use model::controller::security::{Asker, Authorization, Operation, Resource};
@@ -13,6 +14,7 @@ use node_peer::rpc::subjects::MemberLogin;
 use wire::nats::Message;
 
 use super::Subjects;
+use super::fan_out::FanOut;
 use super::table::{Local, Members, Receiver};
 
 /// A message on its way.
@@ -46,6 +48,8 @@ pub struct RouteResult {
     pub has_receivers: bool,
     /// The link to another node is behind, so the publisher should pause.
     pub is_congested: bool,
+    /// Set if the copies for this node's subscribers take memory that is short.
+    pub pause: Option<Duration>,
 }
 
 #[derive(Clone, Copy)]
@@ -60,11 +64,12 @@ impl Subjects {
         let is_closed = mode == Authorization::Closed;
         let envelope = Envelope { stream: envelope.stream.filter(|_| is_closed), ..envelope };
         let stream = envelope.stream.map(|name| self.guard_of(envelope.vhost, name));
+        let fan_out = FanOut::new(&self.0.large_messages, envelope.message.payload);
         let give = |local: &Local| {
             envelope.way != Route::NoEcho(local.session)
                 && (mode == Authorization::Open || self.is_given(local, &envelope, mode))
                 && stream.as_deref().is_none_or(|stream| self.0.access.may(&local.caller, Operation::Read, stream))
-                && local.receiver.deliver(&envelope.message)
+                && local.receiver.deliver(&envelope.message, fan_out.add_receiver())
         };
         let has_arrived = matches!(envelope.way, Route::Forwarded(_));
 
@@ -114,7 +119,7 @@ impl Subjects {
             heard.has_receivers = true;
             heard.is_congested |= self.forward(link, &envelope, &groups.join(" "));
         }
-        heard
+        RouteResult { pause: fan_out.pause(), ..heard }
     }
 
     /// The subscription that alone gets what is routed to a subject, if it is of this node, is in no group, and may

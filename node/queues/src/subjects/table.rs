@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use model::NodeId;
 use model::subject::{ONE, REST};
+use node_cluster::SharedBytes;
 use node_cluster::access::Caller;
 use node_peer::rpc::subjects::{Interest, MemberLogin, PushConsumer, Role};
 use wire::nats::Message;
 
 /// Where the messages of a subscription go. Called while the table is locked, so it must neither wait nor subscribe.
 pub trait Receiver: Send + Sync {
-    /// Returns false if the subscription takes no more messages.
-    fn deliver(&self, message: &Message<'_>) -> bool;
+    /// Returns false if the subscription takes no more messages. `shared`, if given, is sent in place of the payload
+    /// and the line end behind it.
+    fn deliver(&self, message: &Message<'_>, shared: Option<&Arc<SharedBytes>>) -> bool;
 
     /// A cursor pushes to the subscription's subject. It may be offered again.
     fn offer(&self, source: &PushConsumer);

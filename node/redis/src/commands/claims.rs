@@ -214,7 +214,7 @@ pub async fn send_entries(
             sent += count;
         } else {
             drop(bytes);
-            client.output.wait_for_permit().await;
+            client.output.wait_for_memory().await;
         }
     }
     Ok(())

@@ -74,17 +74,22 @@ pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Re
     client.put(Reply::Encoded(first.bytes)).await;
 
     while rest.count > 0 {
-        // Other large replies get their turn between the pages.
-        client.output.release();
-        client.output.wait_for_permit().await;
-
         let stream = client.also(Read, &stream).map_err(|_| Failure::cut("the read permission was revoked"))?;
         let page = client.delivery().streams().read(&stream, rest).await.map_err(Failure::cut)?;
         if page.entries.is_empty() {
             return Err(Failure::cut("entries in the requested range were deleted"));
         }
-        rest = ReadRange { count: rest.count - page.entries.len(), ..rest.within(&page.rest) };
-        client.put(Reply::Encoded(Entries::of(&page.entries).bytes)).await;
+        let entries = Entries::of(&page.entries);
+        let next = ReadRange { count: rest.count - entries.count, ..rest.within(&page.rest) };
+        drop(page);
+
+        if client.output.keep(entries.bytes.len()).is_ok() {
+            client.put(Reply::Encoded(entries.bytes)).await;
+            rest = next;
+        } else {
+            drop(entries);
+            client.output.wait_for_memory().await;
+        }
     }
     Ok(SENT)
 }

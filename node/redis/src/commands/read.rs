@@ -156,7 +156,7 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
         let changes = client.access().changes();
         let all = match reader.look_at_all(&mut sources).await {
             Err(Failure::NoMemory) => {
-                client.output.wait_for_permit().await;
+                client.output.wait_for_memory().await;
                 continue;
             }
             all => all?,
@@ -311,6 +311,7 @@ impl<'a> Reader<'a> {
         let mut refused = None;
         for some in rotated.chunks_mut(AT_ONCE) {
             let looks: Vec<_> = some.iter_mut().map(|source| self.look(source).boxed()).collect();
+            let mut position_bytes = 0;
             for found in join_all(looks).await {
                 let found = match found {
                     Ok(found) => found,
@@ -321,9 +322,13 @@ impl<'a> Reader<'a> {
                     Err(failure) => return Err(failure),
                 };
                 bytes += found.bytes();
+                // A look has counted its entries already.
+                if !matches!(found, Found::Entries(_)) {
+                    position_bytes += found.bytes();
+                }
                 all.insert((first + all.len()) % count, found);
             }
-            if bytes >= GATHERED_BYTES_MAX || self.client.output.keep(bytes).is_err() {
+            if bytes >= GATHERED_BYTES_MAX || self.client.output.keep(position_bytes).is_err() {
                 break;
             }
         }
@@ -432,6 +437,7 @@ impl<'a> Reader<'a> {
         let handover = if self.options.needs_ack { self.handover } else { &own };
         let page = consumers.take_as_waiter(cursor, take, self.until.and(Some(waiter)), handover).await?;
         if !self.options.needs_ack {
+            self.client.output.buffer.protect();
             self.client.hand_over(&own, self.began)?;
             let ids = Vec::from_iter(page.entries.iter().map(|entry| entry.position.id));
             without_count(consumers.accept(cursor, &ids).await)?;

@@ -102,6 +102,7 @@ pub async fn get(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 }
 
 pub async fn take(client: &Client, mut words: Words<'_>) -> Result<Reply> {
+    client.output.buffer.protect();
     Ok(client.keys().take_string(&client.caller(), words.name()?, ValueTest::Present).await?.into())
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn delay_retries(
             if failure.rejection.code != ErrorCode::NotLeaderOrFollower {
                 continue;
             }
-            if has_one_partition && may_be_kafka_go(call) {
+            if has_one_partition && may_be_kafka_go(call) && !is_in_the_way(call) {
                 sleep_until(delay_end(KAFKA_GO_DELAY)).await;
             }
 
@@ -49,6 +49,12 @@ pub(super) async fn delay_retries(
             failure.leader = successor.or(failure.leader);
         }
     }
+}
+
+/// Whether the request holds memory that other clients are short of, as many producers of an offline partition would.
+fn is_in_the_way(call: &Call) -> bool {
+    let account = &call.client.requests;
+    account.is_crowded_by(account.held())
 }
 
 /// kafka-go sends no client id by default. Its deprecated constructors send one that names the library.
