@@ -30,7 +30,11 @@ const LAYERS: &[&[&str]] = &[
 const MODULE_LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "node/base",
-        &[&["config"], &["log_limit", "metrics", "platform", "retry", "tasks", "telemetry"], &["message", "router"]],
+        &[
+            &["config"],
+            &["log_limit", "memory", "metrics", "platform", "retry", "tasks", "telemetry"],
+            &["message", "router"],
+        ],
     ),
     ("node/peer", &[&["call"], &["rpc"], &["peer"], &["format20"]]),
     (

@@ -16,14 +16,17 @@ use std::sync::Arc;
 
 use crate::config::Limits;
 
-pub use account::{Account, Charge};
-use pool::Pool;
+pub use account::{Account, Charge, STUCK_TIMEOUT};
 pub use pool::{Holder, HolderUsage, ShareUsage};
+use pool::{Pool, ReadAhead};
 
 /// A connection reads ahead into this fraction of the free memory, which is small because there are many connections.
-const CONNECTION_PARTS: usize = 8;
-const LOG_PARTS: usize = 2;
-const PEER_PARTS: usize = 1;
+const CONNECTION_PARTS: ReadAhead = ReadAhead::Fraction(8);
+const LOG_PARTS: ReadAhead = ReadAhead::Fraction(2);
+/// One log can have three times `limits.append_bytes` in flight, and then leaves the rest to the other logs.
+const APPENDS_FACTOR: usize = 4;
+/// Raft alone sends a follower 16 MiB at once, however small the settings are.
+const OUTGOING_BYTES_MIN: usize = 64 << 20;
 
 /// What the bytes wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,16 +39,19 @@ pub enum Share {
     Publishes,
     /// The requests that other nodes have forwarded.
     Forwarded,
-    /// The entries that this node has proposed, until they are committed.
+    /// The writes that this node has accepted for the logs that it leads, until they are committed.
     Appends,
     /// The entries from leaders on other nodes, until they are synced.
     Replication,
     /// The parts of snapshots from other nodes, until they are stored.
     Snapshots,
+    /// The frames for other nodes, until they are written. Each lane may hold the size of the share, so that a slow
+    /// node takes nothing from the nodes that form the quorum.
+    Outgoing,
 }
 
 impl Share {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Requests,
         Self::Responses,
         Self::Publishes,
@@ -53,14 +59,36 @@ impl Share {
         Self::Appends,
         Self::Replication,
         Self::Snapshots,
+        Self::Outgoing,
     ];
+
+    /// The share's name in metrics and findings.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Requests => "requests",
+            Self::Responses => "responses",
+            Self::Publishes => "publishes",
+            Self::Forwarded => "forwarded",
+            Self::Appends => "appends",
+            Self::Replication => "replication",
+            Self::Snapshots => "snapshots",
+            Self::Outgoing => "outgoing",
+        }
+    }
 
     fn pool(self, limits: &Limits) -> Pool {
         match self {
             Self::Requests | Self::Responses => Pool::new(limits.request_memory_bytes, CONNECTION_PARTS),
             Self::Publishes => Pool::new(limits.request_memory_bytes / 2, LOG_PARTS),
-            Self::Appends => Pool::new(limits.append_bytes, LOG_PARTS),
-            Self::Forwarded | Self::Replication | Self::Snapshots => Pool::new(limits.peer_append_bytes, PEER_PARTS),
+            Self::Appends => Pool::new(limits.append_bytes * APPENDS_FACTOR, LOG_PARTS),
+            Self::Forwarded | Self::Replication | Self::Snapshots => {
+                Pool::new(limits.peer_append_bytes, ReadAhead::Most)
+            }
+            Self::Outgoing => {
+                // A follower must be able to lag by all the writes that wait for their commit.
+                let writes = limits.request_memory_bytes + limits.peer_append_bytes;
+                Pool::new(writes.max(OUTGOING_BYTES_MIN), ReadAhead::Most)
+            }
         }
     }
 }

@@ -4,11 +4,9 @@
 //! released theirs, however many bytes it asks for. All waits are cancel safe.
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::pool::{Balance, Bytes, Holder, Need, Pool, SMALL_BYTES};
@@ -21,6 +19,8 @@ const STARVATION_TIMEOUT: Duration = Duration::from_millis(250);
 const SOME_PARTS: usize = 16;
 /// The least that [`Account::take_some`] gets. It fits into the part of a share that is kept for small holders.
 const SOME_BYTES_MIN: usize = SMALL_BYTES / 2;
+/// A holder that has released nothing for this long is stuck, like a log without a quorum. A slow disk is faster.
+pub const STUCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What one holder has of one share. Clones count together.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ pub struct Charge {
 
 impl Account {
     pub(super) fn open(pool: Arc<Pool>, holder: Holder) -> Self {
-        let balance = Arc::new(Balance { holder, held: AtomicUsize::new(0), released: Notify::new() });
+        let balance = Arc::new(Balance::new(holder));
         Self(Arc::new(Registered { id: pool.register(balance.clone()), pool, balance }))
     }
 
@@ -108,6 +108,14 @@ impl Account {
             charge.grow(bytes.min(SOME_BYTES_MIN)).await;
         }
         charge
+    }
+
+    /// Admits bytes that cannot wait, such as an append, of any size. The account may fill three quarters of what the
+    /// others leave, but only its [`Self::part`] while it is stuck ([`STUCK_TIMEOUT`]).
+    pub fn admit(&self, bytes: usize) -> Option<Charge> {
+        let Registered { pool, balance, .. } = &*self.0;
+        let need = if balance.stalled_for() < STUCK_TIMEOUT { Need::Immediate } else { Need::Ahead };
+        pool.try_take(balance, bytes, need).map(|bytes| self.hold(bytes))
     }
 
     /// Counts bytes that exist already, without asking. The caller must bound them, usually by [`Self::room`].

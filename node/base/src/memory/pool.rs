@@ -18,6 +18,8 @@ use tokio::time::Instant;
 pub(super) const SMALL_BYTES: usize = 16 << 10;
 /// When half of a share is in use, a holder can still read ahead into this fraction of the rest.
 const CROWDED_PARTS: usize = 1_024;
+/// A holder that may take most of a share holds up to this multiple of what it leaves free.
+const MOST_FACTOR: usize = 3;
 
 /// Whose bytes an account counts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +50,17 @@ pub struct ShareUsage {
 pub struct HolderUsage {
     pub holder: Holder,
     pub bytes: usize,
+    /// How long the account has held bytes without releasing any.
+    pub stalled_for: Duration,
+}
+
+/// How much a holder may have in flight.
+#[derive(Clone, Copy)]
+pub(super) enum ReadAhead {
+    /// One in this many parts of what is free in the first half of the share.
+    Fraction(usize),
+    /// Three quarters of what the other holders leave. Suits a few holders, one of which may carry all the traffic.
+    Most,
 }
 
 /// How much a request depends on the memory.
@@ -59,6 +72,8 @@ pub(super) enum Need {
     Essential,
     /// Like `Essential`, but the holder has kept its bytes for long, so others come first.
     Stalled,
+    /// The holder is rejected without these bytes, so it gets most of the share, and its last charge may exceed that.
+    Immediate,
 }
 
 /// An account's numbers, which change only under the pool's lock.
@@ -66,6 +81,22 @@ pub(super) struct Balance {
     pub(super) holder: Holder,
     pub(super) held: AtomicUsize,
     pub(super) released: Notify,
+    /// When the account last released bytes, or took its first ones.
+    progressed_at: Mutex<Instant>,
+}
+
+impl Balance {
+    pub(super) fn new(holder: Holder) -> Self {
+        Self { holder, held: AtomicUsize::new(0), released: Notify::new(), progressed_at: Mutex::new(Instant::now()) }
+    }
+
+    pub(super) fn stalled_for(&self) -> Duration {
+        if self.held.load(Relaxed) == 0 { Duration::ZERO } else { self.progressed_at.lock().elapsed() }
+    }
+
+    fn note_progress(&self) {
+        *self.progressed_at.lock() = Instant::now();
+    }
 }
 
 /// The bytes of one charge.
@@ -84,8 +115,7 @@ impl Bytes {
 
 pub(super) struct Pool {
     pub(super) capacity: usize,
-    /// A holder reads ahead into this fraction of what is free in the first half of the share.
-    parts: usize,
+    read_ahead: ReadAhead,
     state: Mutex<State>,
 }
 
@@ -121,8 +151,8 @@ struct Waiting<'a> {
 }
 
 impl Pool {
-    pub(super) fn new(capacity: usize, parts: usize) -> Self {
-        Self { capacity, parts, state: Mutex::default() }
+    pub(super) fn new(capacity: usize, read_ahead: ReadAhead) -> Self {
+        Self { capacity, read_ahead, state: Mutex::default() }
     }
 
     pub(super) fn register(&self, balance: Arc<Balance>) -> u64 {
@@ -142,10 +172,14 @@ impl Pool {
         let half = self.capacity / 2;
         let kept = if total <= SMALL_BYTES { 0 } else { self.capacity / 8 };
         match need {
-            Need::Ahead => {
-                let in_first_half = total.saturating_mul(self.parts).saturating_add(half);
-                in_first_half.min(total.saturating_mul(CROWDED_PARTS).saturating_add(self.capacity / 8))
-            }
+            Need::Ahead => match self.read_ahead {
+                ReadAhead::Fraction(parts) => {
+                    let in_first_half = total.saturating_mul(parts).saturating_add(half);
+                    in_first_half.min(total.saturating_mul(CROWDED_PARTS).saturating_add(self.capacity / 8))
+                }
+                ReadAhead::Most => bytes.saturating_add(total / MOST_FACTOR),
+            },
+            Need::Immediate => held / MOST_FACTOR + 1,
             Need::Essential if held == 0 || total <= self.capacity / 4 => bytes.saturating_add(kept),
             Need::Essential | Need::Stalled => bytes.saturating_add(half),
         }
@@ -154,7 +188,8 @@ impl Pool {
     /// The most that a holder may have in flight, as long as nobody else takes memory.
     pub(super) fn part(&self) -> usize {
         let free = self.free(&self.state.lock());
-        let in_first_half = free.saturating_sub(self.capacity / 2) / self.parts;
+        let ReadAhead::Fraction(parts) = self.read_ahead else { return free / (MOST_FACTOR + 1) * MOST_FACTOR };
+        let in_first_half = free.saturating_sub(self.capacity / 2) / parts;
         in_first_half.max(free.saturating_sub(self.capacity / 8) / CROWDED_PARTS)
     }
 
@@ -198,6 +233,7 @@ impl Pool {
     }
 
     pub(super) fn release(&self, balance: &Balance, bytes: Bytes) {
+        balance.note_progress();
         let mut state = self.state.lock();
         state.used.within -= bytes.within;
         state.used.overdrawn -= bytes.overdrawn;
@@ -230,7 +266,7 @@ impl Pool {
         for balance in state.balances.values() {
             let bytes = balance.held.load(Relaxed);
             if bytes > 0 {
-                holders.push(HolderUsage { holder: balance.holder.clone(), bytes });
+                holders.push(HolderUsage { holder: balance.holder.clone(), bytes, stalled_for: balance.stalled_for() });
             }
         }
         let mut usage = ShareUsage {
@@ -256,6 +292,9 @@ impl State {
     fn grant(&mut self, balance: &Balance, bytes: Bytes) -> Bytes {
         self.used.within += bytes.within;
         self.used.overdrawn += bytes.overdrawn;
+        if balance.held.load(Relaxed) == 0 {
+            balance.note_progress();
+        }
         balance.held.fetch_add(bytes.total(), Relaxed);
         bytes
     }

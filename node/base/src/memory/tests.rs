@@ -163,6 +163,55 @@ async fn a_read_that_is_repeated_keeps_the_overdraft_until_its_last_part_ends() 
     assert!(at_once(client(&memory).take(100 * MIB)).is_some());
 }
 
+fn log(memory: &Memory) -> Account {
+    memory.account(Share::Appends, Holder::Log("orders".into()))
+}
+
+fn admit_all(account: &Account) -> Vec<Charge> {
+    std::iter::from_fn(|| account.admit(MIB)).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_is_rejected_at_three_times_the_setting_and_leaves_room_for_others() {
+    let memory = memory();
+    let busy = log(&memory);
+    let mut held = admit_all(&busy);
+    assert_eq!(busy.held(), 3 * Limits::default().append_bytes);
+    assert_eq!(admit_all(&log(&memory)).len(), 48);
+
+    held.pop();
+    assert!(busy.admit(500 * MIB).is_some(), "the size of the last append does not matter");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_commits_nothing_is_held_to_its_part_until_it_commits_again() {
+    let memory = memory();
+    let offline = log(&memory);
+    advance(10 * STUCK_TIMEOUT).await;
+    let first = offline.admit(100 * MIB).unwrap();
+    assert!(offline.admit(MIB).is_some(), "an idle log is not stuck");
+    drop(first);
+
+    let first = offline.admit(MIB).unwrap();
+    advance(STUCK_TIMEOUT).await;
+    let _held = admit_all(&offline);
+    assert_eq!(offline.held(), 43 * MIB);
+    assert_eq!(memory.usage(Share::Appends).holders[0].stalled_for, STUCK_TIMEOUT);
+
+    drop(first);
+    assert!(offline.admit(100 * MIB).is_some());
+}
+
+#[tokio::test]
+async fn one_peer_fills_most_of_its_share_and_small_frames_pass_it() {
+    let memory = Memory::new(&Limits { peer_append_bytes: 16 * MIB, ..Limits::default() });
+    let [bulk, main] = [(); 2].map(|()| memory.account(Share::Replication, Holder::Node(model::NodeId(2))));
+    let fill = |account: &Account, bytes| Vec::from_iter(std::iter::from_fn(|| at_once(account.take(bytes))));
+    let _entries = fill(&bulk, MIB);
+    let _small_entries = fill(&main, 4 << 10);
+    assert_eq!([bulk.held(), main.held()], [12 * MIB, 3 * MIB]);
+}
+
 #[test]
 fn usage_names_the_largest_holder_first() {
     let memory = memory();
