@@ -11,7 +11,7 @@ mod manual;
 pub mod run;
 
 pub use node_archive::backup;
-pub use node_base::{config, message, metrics, platform, router, tasks, telemetry};
+pub use node_base::{config, memory, message, metrics, platform, router, tasks, telemetry};
 #[cfg(feature = "rocks")]
 pub use node_cli::{bench, client};
 pub use node_cluster::{access, listening, log};

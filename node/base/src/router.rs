@@ -1,7 +1,6 @@
 //! Where every Raft group is: the replicas that run here, and the groups that other nodes report leading.
 //! Owns the tables of local partitions and of peers' heartbeats. Actors fill them and the services read them.
 //! Invariant: reading never waits. Never starts or stops anything.
-pub mod budget;
 mod chain;
 mod hints;
 pub mod inbox;
@@ -24,7 +23,6 @@ use model::{GroupId, NodeId};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-pub use budget::AppendBudget;
 pub use chain::{AppendChain, ChainGuard};
 pub use inbox::{Admitter, AppendJob, Committed, Inbox, Refused, WakeReason};
 pub use leads::{Leads, Led, ReportedQuorum};

@@ -29,7 +29,7 @@ use node_base::config::Config;
 use node_base::memory::Memory;
 use node_base::log_limit::LogLimit;
 use node_base::metrics::Metrics;
-use node_base::router::{AppendBudget, LocalPartition, ReportedQuorum, Router, Verdicts};
+use node_base::router::{LocalPartition, ReportedQuorum, Router, Verdicts};
 use node_base::tasks::Tasks;
 use node_peer::peer::Peers;
 use node_peer::peer::clock::SharedClock;
@@ -80,8 +80,6 @@ pub struct Base {
     #[doc(hidden)]
     pub log_reader: storage::Reader,
     pub memory: Memory,
-    /// Limits the bytes of appends in flight.
-    pub budget: Arc<AppendBudget>,
     /// Says when connections with bulk give way.
     pub fairness: Arc<raft::Fairness>,
     /// The free space that copies to this node must leave.

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use model::controller::{Image, Partition, Topic};
 use model::{GroupId, NodeId, PartitionIndex, ReplicaId};
+use node_base::memory::{Holder, Share};
 use node_base::router::Led;
 use node_peer::peer::rejection::RemoteError;
 
@@ -109,7 +110,8 @@ impl LocalReplicas {
     /// Returns the total size of the writes in flight: those that this node has accepted for its logs, and that have
     /// neither committed nor failed yet.
     pub fn admitted_bytes(&self) -> usize {
-        self.base.budget.admitted_bytes()
+        let holders = self.base.memory.usage(Share::Appends).holders;
+        holders.iter().filter(|usage| matches!(usage.holder, Holder::Log(_))).map(|usage| usage.bytes).sum()
     }
 
     /// Describes this node's only log directory, for Kafka's DescribeLogDirs.

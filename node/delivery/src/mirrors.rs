@@ -100,7 +100,7 @@ async fn append(
     }
     base.check_disk_quota(topic.id).map_err(unavailable)?;
     let bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
-    let _admission = base.budget.admit(bytes).ok_or_else(|| unavailable("the leader is too busy"))?;
+    let _admission = local.appends().admit(bytes).ok_or_else(|| unavailable("the leader is too busy"))?;
 
     let limits = current_limits(base, local)?;
     let bytes_max =
@@ -116,7 +116,6 @@ async fn append(
     for payload in &mut payloads {
         compressor.compress(payload, || codec_of(&image, topic.id, base.node_id()));
     }
-    let _permit = base.budget.take(bytes).await;
     commit(local, payloads).await
 }
 

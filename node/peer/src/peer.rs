@@ -57,6 +57,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{GroupId, NodeId};
+use node_base::memory::{Holder, Memory, Share};
 use node_base::platform::{Net, Stop};
 use node_base::tasks::Tasks;
 use parking_lot::Mutex;
@@ -88,6 +89,7 @@ static PROBE_PADDING: [u8; 9 << 10] = [0; 9 << 10];
 /// The links to other nodes. A link is created on first use and never removed.
 pub struct Peers {
     connector: Arc<Connector>,
+    memory: Memory,
     tasks: Tasks,
     stop: Stop,
     /// Weak, because the handlers hold the node's handles, which hold the peers.
@@ -119,10 +121,11 @@ pub struct Traffic {
 }
 
 impl Peers {
-    pub fn new(directory: Arc<Directory>, net: Arc<dyn Net>, tasks: Tasks, stop: Stop) -> Self {
+    pub fn new(directory: Arc<Directory>, net: Arc<dyn Net>, memory: Memory, tasks: Tasks, stop: Stop) -> Self {
         let connector = Arc::new(Connector::new(net, directory));
         Self {
             connector,
+            memory,
             tasks,
             stop,
             own_handlers: OnceLock::new(),
@@ -166,8 +169,14 @@ impl Peers {
         &self.connector
     }
 
+    /// The node's memory budget, to which the links charge their queues.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
     fn link(&self, to: NodeId, lane: hello::Lane) -> Link {
-        Link::start(to, lane, self.connector.clone(), &self.tasks, self.stop.clone())
+        let queued = self.memory.account(Share::Outgoing, Holder::Node(to));
+        Link::start(to, lane, self.connector.clone(), queued, &self.tasks, self.stop.clone())
     }
 
     fn pair(&self, to: NodeId) -> Arc<Pair> {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use model::{GroupId, NodeId, StoreId};
+use node::config::Limits;
+use node::memory::Memory;
 use node::metrics::Metrics;
 use node::peer::Peers;
 use node::peer::connector::Connector;
@@ -60,6 +62,10 @@ fn directory(node: u32, address: SocketAddr) -> Arc<Directory> {
     Arc::new(directory)
 }
 
+fn memory() -> Memory {
+    Memory::new(&Limits { peer_append_bytes: 1 << 20, ..Limits::default() })
+}
+
 /// Starts node 2 as an echo server at `address` (port 0 picks a free port). The address may still be in use until its
 /// previous listener has ended.
 async fn echo(address: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<Bytes>>>, Stopper) {
@@ -78,11 +84,8 @@ async fn echo(address: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<Bytes>>>, Stopp
         services: Arc::new(services),
         handlers: Arc::default(),
         adapter: None,
-        append_budget: Arc::new(Semaphore::new(1 << 20)),
-        queue_budget: Arc::new(Semaphore::new(1 << 20)),
-        snapshot_budget: Arc::new(Semaphore::new(1 << 20)),
+        memory: memory(),
         bootstrap_slots: Arc::new(Semaphore::new(4)),
-        append_budget_bytes: 1 << 20,
         metrics: Arc::new(Metrics::new()),
     };
     let (stopper, stop) = Stop::channel();
@@ -107,7 +110,7 @@ async fn connected(peers: &Peers) {
 async fn requests_arrive_in_order_and_large_bodies_come_back() {
     let (address, seen, _server) = echo("127.0.0.1:0".parse().unwrap()).await;
     let (_stopper, stop) = Stop::channel();
-    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), Tasks::default(), stop);
+    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), memory(), Tasks::default(), stop);
     connected(&peers).await;
     seen.lock().unwrap().clear();
     let heads: Vec<[u8; 2]> = (0..2_000_u16).map(|place| [(place % 200) as u8, (place / 200) as u8]).collect();
@@ -127,7 +130,7 @@ async fn requests_arrive_in_order_and_large_bodies_come_back() {
 async fn only_the_controller_gets_answers_before_a_heartbeat_has_checked_the_clock() {
     let (address, _, _server) = echo("127.0.0.1:0".parse().unwrap()).await;
     let (_stopper, stop) = Stop::channel();
-    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), Tasks::default(), stop);
+    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), memory(), Tasks::default(), stop);
     let call = |group| peers.call(NodeId(2), Lane::Append, group, frame(&[0], vec![]));
     until("an answer for the controller", || async { call(GroupId::CONTROLLER).await.ok() }).await;
 
@@ -141,7 +144,7 @@ async fn only_the_controller_gets_answers_before_a_heartbeat_has_checked_the_clo
 async fn a_broken_connection_fails_its_requests_and_mends() {
     let (address, _, server) = echo("127.0.0.1:0".parse().unwrap()).await;
     let (_stopper, stop) = Stop::channel();
-    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), Tasks::default(), stop);
+    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), memory(), Tasks::default(), stop);
     connected(&peers).await;
     server.stop();
     let failing = async {
@@ -154,8 +157,8 @@ async fn a_broken_connection_fails_its_requests_and_mends() {
     connected(&peers).await;
 }
 
-/// A leader that loses power in the middle of a large frame leaves a half-open connection, which holds the memory
-/// budget that all appends need.
+/// A leader that loses power in the middle of a large frame leaves a half-open connection, which holds memory that
+/// the appends of other leaders need.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_connects_anew_ends_the_connection_that_it_left_behind() {
     let (address, _, _server) = echo("127.0.0.1:0".parse().unwrap()).await;
@@ -164,14 +167,13 @@ async fn a_node_that_connects_anew_ends_the_connection_that_it_left_behind() {
         connector.connect(&address.to_string(), hello::Lane::Append, Some(NodeId(2))).await.expect("a member");
     let half: Vec<u8> = [&(1_u32 << 20).to_le_bytes()[..], &[7; 1_000]].concat();
     left.write_all(&half).await.unwrap();
-    // The unfinished frame holds the whole budget.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let (_stopper, stop) = Stop::channel();
-    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), Tasks::default(), stop);
-    timeout(Duration::from_secs(5), connected(&peers)).await.expect("long before a pause within a frame is too long");
+    let peers = Peers::new(directory(1, address), Arc::new(TcpNet), memory(), Tasks::default(), stop);
+    connected(&peers).await;
     let mut rest = Vec::new();
-    let ended = timeout(WAIT_TIMEOUT, left.read_to_end(&mut rest)).await;
-    assert!(ended.is_ok(), "the old connection is open");
+    let ended = timeout(Duration::from_secs(5), left.read_to_end(&mut rest)).await;
+    assert!(ended.is_ok(), "the old connection ends long before a pause within a frame is too long");
 }
 
 #[tokio::test(flavor = "multi_thread")]

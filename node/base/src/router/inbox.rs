@@ -16,8 +16,8 @@ use model::transaction::Step;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::budget::Admission;
 use super::chain::ChainGuard;
+use crate::memory::Charge;
 
 /// One caller's batches.
 pub struct AppendJob {
@@ -30,7 +30,7 @@ pub struct AppendJob {
     /// Bytes of the batches, counted against the node's budget.
     pub bytes: usize,
     /// Held until the outcome is known.
-    pub admission: Admission,
+    pub admission: Charge,
     pub chain: ChainGuard,
     pub reply: oneshot::Sender<Result<Committed, Refused>>,
 }
@@ -277,10 +277,11 @@ mod tests {
     use model::transaction::{End, Outcome};
 
     use super::*;
-    use crate::router::AppendBudget;
+    use crate::config::Limits;
+    use crate::memory::{Holder, Memory, Share};
 
     fn job(bytes: usize) -> AppendJob {
-        let admission = AppendBudget::new(1 << 20).admit(bytes).unwrap();
+        let admission = Memory::new(&Limits::default()).account(Share::Appends, Holder::Task("test")).charge(bytes);
         let batches = vec![Bytes::from(vec![0; bytes])];
         AppendJob {
             batches,

@@ -14,6 +14,7 @@ use super::inbox::Inbox;
 use super::lag::Lag;
 use super::shard::ShardHandle;
 use super::transfers::Transfers;
+use crate::memory::{Account, Holder, Memory, Share};
 use crate::metrics::TopicTraffic;
 
 /// Which partition a replica is of.
@@ -50,6 +51,7 @@ pub struct LocalPartition {
     status: watch::Receiver<raft::Status>,
     traffic: TopicTraffic,
     inbox: Arc<Inbox>,
+    appends: Account,
     shard: Option<ShardHandle>,
     pulse: watch::Sender<u64>,
     hints: Mutex<ReadHints>,
@@ -59,7 +61,14 @@ pub struct LocalPartition {
 
 impl LocalPartition {
     /// The replica of `placement` behind `raft`, fed through `inbox`.
-    pub fn new(placement: Placement, raft: raft::Group, inbox: Arc<Inbox>, traffic: TopicTraffic) -> Self {
+    pub fn new(
+        placement: Placement,
+        raft: raft::Group,
+        inbox: Arc<Inbox>,
+        traffic: TopicTraffic,
+        memory: &Memory,
+    ) -> Self {
+        let appends = memory.account(Share::Appends, Holder::Log(placement.topic.clone()));
         let status = raft.status();
         let pulse = watch::Sender::new(0);
         let hints = Mutex::default();
@@ -70,6 +79,7 @@ impl LocalPartition {
             status,
             traffic,
             inbox,
+            appends,
             shard: None,
             pulse,
             hints,
@@ -108,6 +118,11 @@ impl LocalPartition {
     /// The queue of appends.
     pub fn inbox(&self) -> &Arc<Inbox> {
         &self.inbox
+    }
+
+    /// The account of the writes that this replica has accepted, and that are not decided yet.
+    pub fn appends(&self) -> &Account {
+        &self.appends
     }
 
     /// The handle of the coordinator shard; `None` for a log.

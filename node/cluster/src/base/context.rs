@@ -5,7 +5,7 @@ use model::controller::Image;
 use model::{NodeId, StoreId};
 use node_base::memory::Memory;
 use node_base::metrics::Metrics;
-use node_base::router::{AppendBudget, Router};
+use node_base::router::Router;
 use node_base::tasks::Tasks;
 use node_peer::peer::Peers;
 use node_peer::peer::clock::SharedClock;
@@ -26,8 +26,6 @@ pub struct Context {
     pub router: Arc<Router>,
     pub peers: Arc<Peers>,
     pub memory: Memory,
-    /// Limits the bytes of appends in flight.
-    pub budget: Arc<AppendBudget>,
     /// The limits of a coordinator shard that is led here.
     pub shard_bounds: model::coordinator::Bounds,
     /// Time of day for the entries.

@@ -109,7 +109,7 @@ impl Log {
         }
 
         let bytes = marker.len();
-        let admission = self.budget.admit_anyway(bytes);
+        let admission = local.appends().charge(bytes);
         let note = Some(note_of(Step::End(end)));
         let (reply, outcome) = oneshot::channel();
         let chain = ChainGuard::default();
@@ -193,9 +193,7 @@ fn checked_job(
     let stamp = image.configs().is_log_append_time(topic, Some(log.node_id()));
 
     let bytes = batches.iter().map(Bytes::len).sum();
-    let admission = log.budget.admit(bytes).ok_or(Error::Busy)?;
-    let queued = log.budget.admitted_bytes();
-    log.metrics.storage.append_bytes_queued.set(i64::try_from(queued).unwrap_or(i64::MAX));
+    let admission = local.appends().admit(bytes).ok_or(Error::Busy)?;
 
     let (reply, outcome) = oneshot::channel();
     let chain = ChainGuard::new(chain);

@@ -163,7 +163,9 @@ mod tests {
     use model::machine::{AppendError, At};
     use model::partition::{NO_TIMESTAMP, Out};
     use model::record::{sample_batch, sample_facts};
-    use node_base::router::{AppendBudget, AppendChain, ChainGuard};
+    use node_base::config::Limits;
+    use node_base::memory::{Holder, Memory, Share};
+    use node_base::router::{AppendChain, ChainGuard};
     use tokio::sync::oneshot;
 
     use super::*;
@@ -174,7 +176,7 @@ mod tests {
 
     fn job(batches: usize, bytes_each: usize) -> (AppendJob, Outcome) {
         let (reply, outcome) = oneshot::channel();
-        let admission = AppendBudget::new(1 << 20).admit(1).unwrap();
+        let admission = Memory::new(&Limits::default()).account(Share::Appends, Holder::Task("test")).charge(1);
         let bytes = batches * bytes_each;
         let batches = vec![Bytes::from(vec![7; bytes_each]); batches];
         (

@@ -9,8 +9,7 @@ use model::coordinator::transaction::{Participants, TransactionCode};
 use model::machine::{AppendError, TransactionRejection};
 use model::record::BatchFacts;
 use model::transaction::{Begin, End, Outcome, ProducerEpoch, digest};
-use node_base::router::AppendBudget;
-use node_base::router::budget::Admission;
+use node_base::memory::{Account, Charge, Holder, Share};
 use node_cluster::access::{Permit, TransactionalId, Write};
 use node_cluster::log::{AppendRequest, AppendResult, Log, SequenceGaps};
 use node_cluster::{Error, PartitionRef};
@@ -23,9 +22,9 @@ use super::abandoned::{ProduceConnection, reject_reused_sequence};
 use super::{TransactionError, check_length, topic_partition};
 use crate::{CoordinatorError, Groups};
 
-/// Waiting batches have a budget of their own, this part of the node's, so that a lost coordinator stops no other
+/// Waiting batches use only this fraction of the memory for appends, so that a lost coordinator stops no other
 /// producer.
-const BUDGET_PART: usize = 4;
+const BUDGET_PART: usize = 5;
 /// What a waiting batch costs beyond its bytes.
 const WAITING_BYTES: usize = 512;
 /// The table of connections is emptied at this size. Each active producer enters it again with its next batch.
@@ -37,13 +36,18 @@ type Appending = BoxFuture<'static, Result<AppendResult, TransactionError>>;
 pub(crate) struct Unverified {
     log: Log,
     lists: Mutex<Lists>,
-    budget: AppendBudget,
+    account: Account,
 }
 
 impl Unverified {
     pub(crate) fn new(log: Log) -> Self {
-        let budget = AppendBudget::new(log.config.limits.append_bytes / BUDGET_PART);
-        Self { log, lists: Mutex::default(), budget }
+        let account = log.memory.account(Share::Appends, Holder::Task("transaction verification"));
+        Self { log, lists: Mutex::default(), account }
+    }
+
+    fn admit(&self, bytes: usize) -> Option<Charge> {
+        let has_room = self.account.held() < self.account.capacity() / BUDGET_PART;
+        has_room.then(|| self.account.charge(bytes))
     }
 
     /// The `Begin` of the writer's transaction, if that is open in the partition.
@@ -119,7 +123,7 @@ struct Waiting {
     facts: BatchFacts,
     is_v2: bool,
     reply_to: oneshot::Sender<Result<Appending, TransactionError>>,
-    _admission: Admission,
+    _admission: Charge,
 }
 
 /// The batches of one Produce request that names a transactional id. Dropping it asks the coordinator, once for all
@@ -209,7 +213,7 @@ impl TransactionalProduce {
         }
 
         let bytes = WAITING_BYTES + request.batches.iter().map(Bytes::len).sum::<usize>();
-        let admission = unverified.budget.admit(bytes).ok_or(Error::Busy)?;
+        let admission = unverified.admit(bytes).ok_or(Error::Busy)?;
         let list = lists.waiting.entry(key).or_default();
         if list.is_empty() {
             self.unverified.push(partition);

@@ -19,8 +19,6 @@ pub(super) const SMALL_REQUEST_BYTES_MAX: usize = 4 << 10;
 pub(super) const MAIN_WINDOW_BYTES: usize = 128 << 10;
 /// A response of up to this size takes the main connection.
 pub(super) const SMALL_RESPONSE_BYTES_MAX: usize = 16 << 10;
-/// The listener pauses the main connection when it holds back this many bytes.
-pub(super) const HELD_BYTES_MAX: usize = 8 << 20;
 
 /// Encodes the placeholder of a request. On the bulk connection, it replaces a request that was canceled.
 pub(super) fn placeholder(id: u64, group: u32) -> Vec<Bytes> {

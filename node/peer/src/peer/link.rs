@@ -1,5 +1,5 @@
 //! One outgoing connection to one node, of one lane: dialled for ever with backoff, requests multiplexed by id.
-//! Owns the queue of frames (bounded in bytes by `QUEUE_BYTES_MAX`) and the requests that wait for a response.
+//! Owns the queue of frames (bounded by the size of `Share::Outgoing`) and the requests that wait for a response.
 //! A lane with a bulk connection opens it after the main connection, and closes both if either fails.
 //! Invariant: the main connection carries the frames, or their placeholders, in the order of the calls. A link never
 //! retries a request, because only the caller knows whether that is safe.
@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use model::NodeId;
 use model::pauses::Pauses;
+use node_base::memory::{Account, Charge};
 use node_base::platform::formats::OLDEST;
 use node_base::platform::{Stop, Stream};
 use node_base::tasks::Tasks;
@@ -30,8 +31,8 @@ use super::hello::{Hello, Lane};
 use super::keepalive::{self, Activity};
 use super::rejection::RemoteError;
 
-/// Bytes waiting to be written to one node on one lane. Above it, requests fail at once.
-const QUEUE_BYTES_MAX: usize = 256 << 20;
+/// A queue that is full of bulk still takes this many bytes of small requests, such as acknowledgements.
+const SMALL_RESERVE_BYTES: usize = 4 << 20;
 /// Notices (heartbeats) are dropped while more bytes than this are queued. The next heartbeat replaces a dropped one.
 const QUEUE_BYTES_FOR_NOTICES: usize = 4 << 20;
 /// Queued frames share one write until they reach this size.
@@ -71,7 +72,8 @@ struct State {
     /// The peer format of the newest connection.
     format: AtomicU16,
     next_id: AtomicU64,
-    queued_bytes: AtomicUsize,
+    /// The bytes that wait to be written. Requests fail at once while these exceed the size of the share.
+    queued: Account,
     /// How many responses have arrived only in part, at most one on each connection.
     partial_responses: AtomicUsize,
     /// How many requests above `SMALL_REQUEST_BYTES_MAX` have had a response.
@@ -90,32 +92,21 @@ struct Outgoing {
     /// The only peer format in which the frame may be sent, if its bytes depend on the format.
     format: Option<u16>,
     slices: Vec<Bytes>,
-    queued: Queued,
-}
-
-/// Counts bytes as queued until they are written, or lost with their connection.
-struct Queued {
-    state: Arc<State>,
-    bytes: usize,
-}
-
-impl Queued {
-    fn new(state: Arc<State>, bytes: usize) -> Self {
-        state.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Self { state, bytes }
-    }
-}
-
-impl Drop for Queued {
-    fn drop(&mut self) {
-        self.state.queued_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
+    /// Held until the frame is written, or lost with its connection.
+    queued: Charge,
 }
 
 impl Link {
     /// Starts dialling.
-    pub fn start(to: NodeId, lane: Lane, connector: Arc<Connector>, tasks: &Tasks, stop: Stop) -> Self {
-        let (link, task) = Self::new(to, lane, connector);
+    pub fn start(
+        to: NodeId,
+        lane: Lane,
+        connector: Arc<Connector>,
+        queued: Account,
+        tasks: &Tasks,
+        stop: Stop,
+    ) -> Self {
+        let (link, task) = Self::new(to, lane, connector, queued);
         tokio::spawn(tasks.finite("peer link", async move {
             tokio::select! {
                 () = stop.stopped() => {}
@@ -125,7 +116,7 @@ impl Link {
         link
     }
 
-    fn new(to: NodeId, lane: Lane, connector: Arc<Connector>) -> (Self, Dialler) {
+    fn new(to: NodeId, lane: Lane, connector: Arc<Connector>, queued: Account) -> (Self, Dialler) {
         let (queue, frames) = mpsc::unbounded_channel();
         let state = Arc::new(State {
             to,
@@ -135,7 +126,7 @@ impl Link {
             generation: AtomicU64::new(0),
             format: AtomicU16::new(OLDEST),
             next_id: AtomicU64::new(1),
-            queued_bytes: AtomicUsize::new(0),
+            queued,
             partial_responses: AtomicUsize::new(0),
             large_requests_answered: AtomicU64::new(0),
             main_window: Arc::new(Semaphore::new(MAIN_WINDOW_BYTES)),
@@ -181,7 +172,7 @@ impl Link {
 
     /// Queues a frame that needs no response; dropped when there is no connection, or too much waits for it.
     pub fn notify(&self, frame: Frame) {
-        if self.is_up() && self.state.queued_bytes.load(Ordering::Relaxed) <= QUEUE_BYTES_FOR_NOTICES {
+        if self.is_up() && self.state.queued.held() <= QUEUE_BYTES_FOR_NOTICES {
             self.push(NOTICE, frame, false, None);
         }
     }
@@ -208,7 +199,7 @@ impl Link {
         let window = if is_small { None } else { state.main_window.clone().try_acquire_many_owned(length as u32).ok() };
         let is_bulk = !is_small && window.is_none();
 
-        let queued = self.admit().map(|()| {
+        let queued = self.admit(is_small).map(|()| {
             state.waiting.lock().insert(id, sender);
             self.push(id, frame, is_bulk, format);
         });
@@ -224,11 +215,12 @@ impl Link {
         }
     }
 
-    fn admit(&self) -> Result<(), Failure> {
+    fn admit(&self, is_small: bool) -> Result<(), Failure> {
         if !self.is_up() {
             return Err(Failure::Unreachable(self.state.last_error()));
         }
-        if self.state.queued_bytes.load(Ordering::Relaxed) > QUEUE_BYTES_MAX {
+        let reserve = if is_small { SMALL_RESERVE_BYTES } else { 0 };
+        if self.state.queued.held() > self.state.queued.capacity() + reserve {
             return Err(Failure::Unreachable("the send buffer for the node is full".to_owned()));
         }
         Ok(())
@@ -237,7 +229,7 @@ impl Link {
     fn push(&self, id: u64, frame: Frame, is_bulk: bool, format: Option<u16>) {
         let group = frame.group;
         let slices = frame.encode();
-        let queued = Queued::new(self.state.clone(), slices.iter().map(Bytes::len).sum());
+        let queued = self.state.queued.charge(slices.iter().map(Bytes::len).sum());
         if self.queue.send(Outgoing { id, group, is_bulk, format, slices, queued }).is_err() {
             self.state.waiting.lock().remove(&id);
         }
@@ -494,7 +486,10 @@ async fn write_some(
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use model::StoreId;
+    use node_base::config::Limits;
+    use node_base::memory::{Holder, Memory, Share};
     use node_base::platform::TcpNet;
     use tokio::io::AsyncReadExt;
     use tokio::time::sleep;
@@ -505,7 +500,8 @@ mod tests {
 
     fn link() -> (Link, Dialler) {
         let directory = Arc::new(Directory::new(NodeId(1), StoreId(1), 1));
-        Link::new(NodeId(2), Lane::Snapshot, Arc::new(Connector::new(Arc::new(TcpNet), directory)))
+        let queued = Memory::new(&Limits::default()).account(Share::Outgoing, Holder::Node(NodeId(2)));
+        Link::new(NodeId(2), Lane::Snapshot, Arc::new(Connector::new(Arc::new(TcpNet), directory)), queued)
     }
 
     fn other() -> Hello {
@@ -525,11 +521,23 @@ mod tests {
         tokio::task::yield_now().await;
         let _answers = [2_000, 3_000].map(|bytes| link.request(frame(bytes)));
         tokio::task::yield_now().await;
-        assert!(link.state.queued_bytes.load(Ordering::Relaxed) > 5_000, "the bytes are being written");
+        assert!(link.state.queued.held() > 5_000, "the bytes are being written");
         far.shutdown().await.unwrap();
         let (ended, _task) = driven.await.unwrap();
         ended.expect("the other side has said its last");
-        assert_eq!(link.state.queued_bytes.load(Ordering::Relaxed), 0);
+        assert_eq!(link.state.queued.held(), 0);
+    }
+
+    #[test]
+    fn a_full_queue_rejects_bulk_and_takes_small_requests() {
+        let (link, _task) = link();
+        link.state.up.store(true, Ordering::Release);
+        let bulk = frame(1 << 20);
+        let is_queued = |frame: Frame| link.request(frame).now_or_never().is_none();
+
+        let queued = (0..1_000).take_while(|_| is_queued(bulk.clone())).count();
+        assert_eq!(queued << 20, link.state.queued.capacity());
+        assert!(is_queued(frame(100)));
     }
 
     #[tokio::test]
@@ -545,7 +553,7 @@ mod tests {
             let length = read_length(&mut far, FRAME_BYTES_MAX).await.unwrap().unwrap();
             assert_eq!(read_rest(&mut far, length).await.unwrap().body[0].len(), bytes);
         }
-        assert_eq!(link.state.queued_bytes.load(Ordering::Relaxed), 0);
+        assert_eq!(link.state.queued.held(), 0);
     }
 
     #[tokio::test]

@@ -1,5 +1,5 @@
 //! The listener for other nodes: hello first, then frames; requests are started in arrival order and answered as they
-//! end. Owns the byte budget of append frames: it is taken before a frame is read and given back when it is answered.
+//! end. A frame is charged to the node's memory budget from before it is read until it is answered (`lane`).
 //! Invariant: without an accepted hello nothing but a short hello is read.
 mod lane;
 
@@ -12,16 +12,18 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::{GroupId, NodeId};
 use node_base::log_limit::LogLimit;
+use node_base::memory::{Charge, Memory};
 use node_base::metrics::{ListenerLabel, Metrics};
 use node_base::platform::files::Files;
 use node_base::platform::{Listener, Stop, Stream};
 use node_base::retry::Retry;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 use self::lane::converse;
 use super::adapter::Adapter;
+use super::bulk::SMALL_REQUEST_BYTES_MAX;
 use super::directory::Directory;
 use super::frame::{Frame, Kind, Service};
 use super::handlers::Handlers;
@@ -33,8 +35,8 @@ use super::rejection::RemoteError;
 pub const BOOTSTRAP_CONNECTIONS_MAX: usize = 64;
 /// The time limit of a bootstrap connection.
 const BOOTSTRAP_TIME_MAX: Duration = Duration::from_secs(10);
-/// How often a connection checks whether the disk can take entries again.
-const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a forwarded request keeps its charge while it is served.
+const FORWARDED_CHARGE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// What the node does for its peers.
 pub trait Services: Send + Sync + 'static {
@@ -45,8 +47,8 @@ pub trait Services: Send + Sync + 'static {
         group: GroupId,
         request: raft::Frame,
     ) -> BoxFuture<'static, Result<raft::Frame, RemoteError>>;
-    /// Whether the listener must wait before it reads more entries or snapshots. The byte budgets do not cover this,
-    /// because a closed connection returns its share while its entries still wait for the disk.
+    /// Whether the listener must wait before it reads more entries or snapshots. The memory budget does not cover
+    /// this, because a closed connection releases its charges while its entries still wait for the disk.
     fn is_disk_backlogged(&self) -> bool {
         false
     }
@@ -89,16 +91,9 @@ pub struct Server {
     pub handlers: Arc<Handlers>,
     /// Serves the requests on connections that have its peer format.
     pub adapter: Option<&'static dyn Adapter>,
-    /// Bytes of append frames being read or worked on, all connections together.
-    pub append_budget: Arc<Semaphore>,
+    pub memory: Memory,
     /// A permit for each open bootstrap connection.
     pub bootstrap_slots: Arc<Semaphore>,
-    /// The budget of queue frames. It is separate because they wait for commits, which need append frames.
-    pub queue_budget: Arc<Semaphore>,
-    /// The budget of snapshot frames, which a slow link holds for a long time.
-    pub snapshot_budget: Arc<Semaphore>,
-    /// The size of each budget.
-    pub append_budget_bytes: usize,
     /// Counts connections.
     pub metrics: Arc<Metrics>,
 }
@@ -195,27 +190,12 @@ async fn handshake(
 type Job = BoxFuture<'static, Frame>;
 
 impl Server {
-    async fn take_budget(&self, lane: Lane, length: usize) -> Option<OwnedSemaphorePermit> {
-        while matches!(lane, Lane::Append | Lane::AppendBulk | Lane::Snapshot) && self.services.is_disk_backlogged() {
-            tokio::time::sleep(DISK_CHECK_INTERVAL).await;
-        }
-
-        let budget = match lane {
-            Lane::Append | Lane::AppendBulk => &self.append_budget,
-            Lane::Queue | Lane::QueueBulk => &self.queue_budget,
-            Lane::Snapshot => &self.snapshot_budget,
-            Lane::Control | Lane::Bootstrap | Lane::Subjects | Lane::Probe | Lane::Inquiry => return None,
-        };
-        let permits = u32::try_from(length.min(self.append_budget_bytes)).unwrap_or(u32::MAX);
-        budget.clone().acquire_many_owned(permits).await.ok()
-    }
-
     fn adapter_for(&self, hello: &Hello) -> Option<&'static dyn Adapter> {
         self.adapter.filter(|adapter| self.directory.format_with(hello).is_ok_and(|format| format == adapter.format()))
     }
 
     /// Starts the work of one frame; `None` if it needs no response.
-    fn begin(&self, hello: &Hello, frame: Frame, permit: Option<OwnedSemaphorePermit>) -> io::Result<Option<Job>> {
+    fn begin(&self, hello: &Hello, frame: Frame, charge: Option<Charge>) -> io::Result<Option<Job>> {
         let unexpected = || io::Error::new(io::ErrorKind::InvalidData, "unexpected frame type on this connection");
         let member = hello.lane != Lane::Bootstrap;
         let Frame { service, id, group, .. } = frame;
@@ -256,13 +236,31 @@ impl Server {
             }
             _ => return Err(unexpected()),
         };
+        let lane = hello.lane;
         Ok(Some(Box::pin(async move {
-            let (kind, head, body) = match job.await {
+            let (kind, head, body) = match run_charged(job, lane, charge).await {
                 Ok((head, body)) => (Kind::Answer, head, body),
                 Err(rejection) => (Kind::Failure, rejection.encode(), Vec::new()),
             };
-            drop(permit);
             Frame { kind, service, id, group, head, body }
         })))
     }
+}
+
+/// Runs the `job` of a request, and releases the request's `charge`.
+///
+/// A forwarded request can wait for a log without a quorum, and its charge would then stop the whole lane. So it keeps
+/// the charge only for a short time, and not at all if it is small. The log's own account in `Share::Appends` bounds
+/// the bytes from then on.
+async fn run_charged<T>(mut job: BoxFuture<'static, T>, lane: Lane, charge: Option<Charge>) -> T {
+    if lane != Lane::Queue {
+        return job.await;
+    }
+
+    let is_large = charge.as_ref().is_some_and(|charge| charge.bytes() > SMALL_REQUEST_BYTES_MAX);
+    if is_large && let Ok(outcome) = tokio::time::timeout(FORWARDED_CHARGE_TIMEOUT, &mut job).await {
+        return outcome;
+    }
+    drop(charge);
+    job.await
 }

@@ -6,6 +6,8 @@ use std::task::{Context, Poll, ready};
 
 use futures::future::try_join_all;
 use model::StoreId;
+use node_base::config::Limits;
+use node_base::memory::Charge;
 use node_base::metrics::Metrics;
 use node_base::platform::formats::Formats;
 use node_base::platform::{Listener, Stopper, Stream};
@@ -27,6 +29,8 @@ const BUDGET_BYTES: usize = 16 << 20;
 const LARGE: usize = 4 << 20;
 /// A node first opens its append, control and queue lanes, and then the bulk connections of two of them.
 const MAIN_CONNECTIONS: usize = 3;
+/// The requests of this group are never answered, like those of a log without a quorum.
+const OFFLINE: u32 = 9;
 
 type Reply<T> = BoxFuture<'static, Result<T, RemoteError>>;
 
@@ -99,7 +103,12 @@ fn handlers(arrivals: Arrivals) -> Handlers {
     handlers.add::<known::Greet>(|from, greet| Box::pin(async move { Ok(format!("{} on {}", greet.name, from.0)) }));
     handlers.add::<known::Echo>(move |_from, known::Echo { log, bytes }| {
         arrivals.lock().push((log.0, bytes.len()));
-        Box::pin(async move { Ok(bytes) })
+        Box::pin(async move {
+            if log.0 == OFFLINE {
+                std::future::pending::<()>().await;
+            }
+            Ok(bytes)
+        })
     });
     handlers
 }
@@ -196,7 +205,8 @@ struct TwoNodes {
     peers: Peers,
     net: Arc<SlowNet>,
     arrivals: Arrivals,
-    budget: Arc<Semaphore>,
+    /// The budget of node 2.
+    memory: Memory,
     _stopper: Stopper,
 }
 
@@ -210,27 +220,32 @@ impl TwoNodes {
         let connections = AtomicUsize::new(0);
         let net = Arc::new(SlowNet { accepted, flush_delay, drops_requests: Arc::default(), connections });
         let arrivals = Arrivals::default();
-        let budget = Arc::new(Semaphore::new(BUDGET_BYTES));
+        let limits = Limits { peer_append_bytes: BUDGET_BYTES, ..Limits::default() };
+        let memory = Memory::new(&limits);
         let server = Server {
             directory: directory_of(2, formats_of_other),
             services: Arc::new(OnlyProbes),
             handlers: Arc::new(handlers(arrivals.clone())),
             adapter: None,
-            append_budget: budget.clone(),
-            queue_budget: budget.clone(),
-            snapshot_budget: budget.clone(),
+            memory: memory.clone(),
             bootstrap_slots: Arc::new(Semaphore::new(1)),
-            append_budget_bytes: BUDGET_BYTES,
             metrics: Arc::new(Metrics::new()),
         };
         let (stopper, stop) = Stop::channel();
         tokio::spawn(listener::serve(Arc::new(server), Box::new(Accepted(incoming)), stop.clone()));
 
-        let peers = Peers::new(directory_of(1, Formats::OURS), net.clone(), Tasks::default(), stop);
-        let nodes = Self { peers, net, arrivals, budget, _stopper: stopper };
+        let peers =
+            Peers::new(directory_of(1, Formats::OURS), net.clone(), Memory::new(&limits), Tasks::default(), stop);
+        let nodes = Self { peers, net, arrivals, memory, _stopper: stopper };
         nodes.send(0, 0).await.expect_err("the first request only opens the lane");
         sleep(SECOND).await;
         nodes
+    }
+
+    /// Takes the overdraft and all memory of the share for forwarded requests.
+    async fn take_all_memory(&self) -> [Charge; 2] {
+        let account = self.memory.account(Share::Forwarded, Holder::Task("test"));
+        [account.take(2 * BUDGET_BYTES).await, account.charge(BUDGET_BYTES)]
     }
 
     fn send(&self, group: u32, bytes: usize) -> BoxFuture<'static, Result<(), PeerCallError>> {
@@ -262,7 +277,7 @@ async fn a_deadline_is_extended_only_while_a_response_is_arriving() {
     assert_eq!(nodes.peers.await_queue_response(OTHER, deadline, nodes.send(1, LARGE)).await, Some(Ok(())));
     assert!(deadline.elapsed() > DEADLINE_EXTENSION);
 
-    let _whole_budget = nodes.budget.acquire_many(BUDGET_BYTES as u32).await.unwrap();
+    let _whole_budget = nodes.take_all_memory().await;
     let deadline = Instant::now() + 20 * SECOND;
     assert_eq!(nodes.peers.await_queue_response(OTHER, deadline, nodes.send(1, 1)).await, None);
     assert!(deadline.elapsed() < SECOND);
@@ -292,11 +307,19 @@ async fn a_canceled_bulk_request_releases_the_requests_behind_it() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_waits_for_its_budget_keeps_its_connection() {
     let nodes = TwoNodes::connect(Formats::OURS).await;
-    let whole_budget = nodes.budget.acquire_many(BUDGET_BYTES as u32).await.unwrap();
+    let whole_budget = nodes.take_all_memory().await;
     let responses = [1, 200_000].map(|bytes| nodes.send(1, bytes));
     sleep(30 * SECOND).await;
     drop(whole_budget);
     try_join_all(responses).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_requests_of_an_offline_log_do_not_stop_those_of_other_logs() {
+    let nodes = TwoNodes::connect(Formats::OURS).await;
+    let _unanswered = [LARGE; 5].map(|bytes| nodes.send(OFFLINE, bytes));
+    timeout(100 * SECOND, nodes.send(1, 200_000)).await.expect("the lane is still read").unwrap();
+    assert_eq!(nodes.memory.usage(Share::Forwarded).used, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! The actor of one partition replica: opens its Raft group, admits appends, proposes all that waits in one turn.
 //! Owns the replica's entry in the router, and every task that runs for the replica (`partition/tasks.rs`).
-//! Bounded by the node's append budget, which is taken before proposing.
+//! Each append holds a charge of the node's memory budget until it is answered.
 //! Appends stay in the inbox while the disk's queue is full.
 //! Invariant: jobs are proposed in the order of the inbox; every job is answered, whatever happens.
 //! No proposal is made until Raft has accepted the previous one, or its jobs have been rejected.
@@ -39,9 +39,6 @@ use self::tasks::OwnedTasks;
 /// Bytes and batches of one turn: several entries in one proposal.
 const TURN_BYTES: usize = 4 << 20;
 const TURN_BATCHES: usize = 2048;
-/// A proposal that stays undecided this long releases its budget, so that a group without a quorum does not starve
-/// other groups.
-const BUDGET_HELD_MAX: Duration = Duration::from_secs(5);
 /// How long appends are held after the quorum fell silent: as long as a node counts as paused.
 const HELD_MAX: Duration = Duration::from_secs(5);
 /// How often an undecided proposal checks whether another node has become the leader.
@@ -158,7 +155,7 @@ impl Actor for Partition {
         retention::space_checkpoints(&self.context, &image, &assignment.placement, &raft);
         let traffic = self.context.metrics.traffic_of(&assignment.placement.topic);
         let linger = Linger::new(LingerLimits::LEADER.for_topic(&assignment.placement.topic));
-        let local = LocalPartition::new(assignment.placement, raft, self.inbox.clone(), traffic);
+        let local = LocalPartition::new(assignment.placement, raft, self.inbox.clone(), traffic, &self.context.memory);
 
         let mut watches = JoinSet::new();
         let local = match assignment.kind {
@@ -204,10 +201,10 @@ impl Actor for Partition {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            Message::Work => self.propose(&myself, state).await,
+            Message::Work => self.propose(&myself, state),
             Message::Accepted => {
                 state.awaits_acceptance = false;
-                self.propose(&myself, state).await;
+                self.propose(&myself, state);
             }
             Message::Decided { number, bytes, took, waiting } => {
                 if number == state.proposals && std::mem::take(&mut state.awaits_acceptance) {
@@ -215,18 +212,18 @@ impl Actor for Partition {
                     self.redirect(state);
                 }
                 state.linger.decided(bytes, took, waiting, Instant::now());
-                self.propose(&myself, state).await;
+                self.propose(&myself, state);
             }
             Message::Lingered => {
                 state.timer_at = state.timer_at.filter(|at| *at > Instant::now());
-                self.propose(&myself, state).await;
+                self.propose(&myself, state);
             }
             Message::Woken(outcome) => {
                 state.waking = false;
                 match outcome {
                     Ok(()) => {
                         state.without_quorum = None;
-                        self.propose(&myself, state).await;
+                        self.propose(&myself, state);
                     }
                     Err(_no_quorum) => self.hold(&myself, state),
                 }
@@ -242,7 +239,7 @@ impl Actor for Partition {
                 if !planted::is(Bug::ChangeForgotten) {
                     self.follow_reassignment(&myself, state);
                 }
-                self.propose(&myself, state).await;
+                self.propose(&myself, state);
             }
             Message::Supervise(event) => self.supervise(&myself, event, state),
             Message::TaskFailed(panicked) => return Err(panicked.into()),
@@ -447,7 +444,7 @@ impl Partition {
     }
 
     /// Proposes the queued appends once [`Linger`] finds them large or old enough.
-    async fn propose(&self, myself: &ActorRef<Message>, state: &mut State) {
+    fn propose(&self, myself: &ActorRef<Message>, state: &mut State) {
         loop {
             if !state.local.role().leads {
                 return self.hold(myself, state);
@@ -477,8 +474,6 @@ impl Partition {
                 return;
             }
 
-            let bytes = jobs.iter().map(|job| job.bytes).sum();
-            let permit = self.context.budget.take(bytes).await;
             let role = state.local.role();
             if !role.leads {
                 for job in jobs {
@@ -488,20 +483,13 @@ impl Partition {
             }
             let jobs = reject_overtaking(jobs);
             if !jobs.is_empty() {
-                self.submit(myself, state, jobs, role.term, permit);
+                self.submit(myself, state, jobs, role.term);
             }
         }
     }
 
-    /// Proposes `jobs`, and starts the task that answers them. `permit` is their share of the append budget.
-    fn submit(
-        &self,
-        myself: &ActorRef<Message>,
-        state: &mut State,
-        jobs: Vec<AppendJob>,
-        term: u64,
-        permit: impl Send + 'static,
-    ) {
+    /// Proposes `jobs`, and starts the task that answers them.
+    fn submit(&self, myself: &ActorRef<Message>, state: &mut State, jobs: Vec<AppendJob>, term: u64) {
         let bytes: usize = jobs.iter().map(|job| job.bytes).sum();
         let now = self.context.clock.now();
         let entries = pack(jobs, state.local.raft().partition(|log| time_for(log, now)).unwrap_or(now));
@@ -524,14 +512,7 @@ impl Partition {
         let proposed_at = Instant::now();
         let inbox = self.inbox.clone();
         tokio::spawn(self.task(myself, "append replies", async move {
-            tokio::pin!(decided);
-            let in_time = timeout(BUDGET_HELD_MAX, &mut decided).await;
-            drop(permit);
-            let outcomes = match in_time {
-                Ok(outcomes) => outcomes,
-                Err(_elapsed) => decided.await,
-            };
-
+            let outcomes = decided.await;
             let took = proposed_at.elapsed();
             let waiting = inbox.bytes();
             metrics.storage.commit_seconds.observe(took.as_secs_f64());

@@ -100,17 +100,13 @@ fn peer_server(parts: &Parts) -> Arc<Server> {
     let handlers = Arc::new(crate::handlers::of_node(handles));
     context.peers.set_own_handlers(&handlers);
 
-    let budget_bytes = handles.config().limits.peer_append_bytes;
     Arc::new(Server {
         directory: context.peers.directory().clone(),
         services,
         handlers,
         adapter: context.peers.adapter(),
-        append_budget: Arc::new(Semaphore::new(budget_bytes)),
-        queue_budget: Arc::new(Semaphore::new(budget_bytes)),
-        snapshot_budget: Arc::new(Semaphore::new(budget_bytes)),
+        memory: context.memory.clone(),
         bootstrap_slots: Arc::new(Semaphore::new(listener::BOOTSTRAP_CONNECTIONS_MAX)),
-        append_budget_bytes: budget_bytes,
         metrics: context.metrics.clone(),
     })
 }

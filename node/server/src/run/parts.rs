@@ -10,7 +10,7 @@ use node_base::config::{Config, Extras, OnFailure, hosts_of};
 use node_base::memory::Memory;
 use node_base::metrics::Metrics;
 use node_base::platform::{Platform, Stop};
-use node_base::router::{AppendBudget, Router};
+use node_base::router::Router;
 use node_base::tasks::Tasks;
 use node_cluster::access::{Access, Verifier};
 use node_cluster::bootstrap::Bootstrap;
@@ -90,7 +90,8 @@ pub(super) fn connect_peers(
         directory.set_cluster(cluster.clone());
     }
 
-    let peers = Peers::new(Arc::new(directory), platform.net.clone(), tasks.clone(), stop.clone());
+    let memory = Memory::new(&config.limits);
+    let peers = Peers::new(Arc::new(directory), platform.net.clone(), memory, tasks.clone(), stop.clone());
     Ok(Arc::new(peers.with_adapter(&Format20)))
 }
 
@@ -126,8 +127,7 @@ pub(super) fn build_handles(
         groups: raft::RaftGroups::new(options, writer, reader.clone(), peers.clone()),
         router: Arc::new(Router::new(node, config.raft.node_dead_after)),
         peers: peers.clone(),
-        memory: Memory::new(&config.limits),
-        budget: Arc::new(AppendBudget::new(config.limits.append_bytes)),
+        memory: peers.memory().clone(),
         openings: Arc::new(Semaphore::new(OPENINGS)),
         shard_bounds: Bounds { groups: config.limits.shard_groups_max, offsets: config.limits.shard_offsets_max },
         clock: clock.clone(),
@@ -146,7 +146,6 @@ pub(super) fn build_handles(
         peers: peers.clone(),
         log_reader: reader,
         memory: context.memory.clone(),
-        budget: context.budget.clone(),
         fairness,
         reserve,
         image: context.image.subscribe(),

@@ -10,6 +10,7 @@ use model::machine::Reply;
 use model::partition::{MovedBatch, Relocation};
 use model::record::{BatchKind, LiveBatch};
 use model::stream;
+use node_base::memory::{Holder, Share};
 use node_base::router::LocalPartition;
 use storage::compression::Compressor;
 use tokio::time::{sleep, timeout};
@@ -367,7 +368,7 @@ impl<'a> Pass<'a> {
     }
 
     async fn propose(&self, moves: Relocation, bytes: usize, now_ms: i64) -> Result<(), Abandoned> {
-        let _permit = self.log.budget.take(bytes).await;
+        let _charge = self.log.memory.account(Share::Appends, Holder::Task("log compaction")).charge(bytes);
         let mut payload = moves.payload(now_ms);
         let codec = codec_of(&self.log.image(), self.local.placement().id, self.log.node_id());
         Compressor::default().compress(&mut payload, || codec);

@@ -36,7 +36,7 @@ impl StreamLeader {
                 let raft = self.log.local.raft();
                 let epoch = i32::try_from(raft.status_now().term).unwrap_or(i32::MAX);
                 let payload = relocation(batches, moves, epoch).ok_or(MALFORMED)?.payload(self.log.wall_ms());
-                let _permit = self.log.context.budget.take(payload.len()).await;
+                let _charge = self.log.local.appends().charge(payload.len());
                 match commit(raft, payload).await {
                     Ok(model::Reply::Relocated(true)) => Ok(1),
                     Ok(model::Reply::Dead(_)) => Err(MALFORMED),

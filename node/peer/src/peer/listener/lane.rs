@@ -1,26 +1,41 @@
 //! Serves one lane of one node after its handshake. A single task serves the lane's main and bulk connections, which
 //! keeps the requests of each group in order (`bulk`).
+//!
+//! Each connection has its own account in the memory budget (ADR 083). The bulk connection therefore leaves room for
+//! the main connection, which carries acknowledgements, markers and the small entries of all groups.
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use node_base::memory::{Account, Charge, Holder, Share};
 use node_base::platform::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 
 use super::{BulkConnection, Job, Server};
-use crate::peer::bulk::{HELD_BYTES_MAX, Placeholders, SMALL_RESPONSE_BYTES_MAX};
+use crate::peer::bulk::{Placeholders, SMALL_RESPONSE_BYTES_MAX};
 use crate::peer::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Service, Slices, read_length, read_rest};
 use crate::peer::hello::{Hello, Lane};
 use crate::peer::keepalive::{self, Activity};
 
-/// A frame, and the memory budget that it holds until it is answered.
+/// How often a connection checks whether the disk can take entries again.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A frame, and the memory that it holds until it is answered.
 struct Received {
     frame: Frame,
-    permit: Option<OwnedSemaphorePermit>,
+    charge: Option<Charge>,
+}
+
+/// An encoded response or keepalive.
+struct Answer {
+    slices: Vec<Bytes>,
+    charge: Option<Charge>,
 }
 
 /// The listener's side of one lane of one node.
@@ -33,13 +48,13 @@ struct IncomingLane {
     main: IncomingConnection,
     bulk: IncomingConnection,
     placeholders: Placeholders<Received>,
-    /// The budget of the requests that were held back behind a placeholder.
-    held_budget: Arc<Semaphore>,
+    /// The responses that are not written yet. A lane with a share reads no request while these exceed their share.
+    responses: Account,
 }
 
 struct IncomingConnection {
-    /// Encoded responses and keepalives.
-    output: mpsc::UnboundedSender<Vec<Bytes>>,
+    requests: Option<Account>,
+    output: mpsc::UnboundedSender<Answer>,
     activity: Activity,
 }
 
@@ -54,16 +69,18 @@ pub(super) async fn converse(
     let (to_main, mut main_output) = mpsc::unbounded_channel();
     let (to_bulk, mut bulk_output) = mpsc::unbounded_channel();
     let (jobs, mut begun) = mpsc::unbounded_channel::<Job>();
+    let account = |share| server.memory.account(share, Holder::Node(hello.node));
+    let requests = || share_of(hello.lane).map(account);
     let lane = IncomingLane {
         has_keepalives: hello.lane != Lane::Bootstrap,
         has_bulk: bulk.is_some(),
+        main: IncomingConnection { requests: requests(), output: to_main, activity: Activity::default() },
+        bulk: IncomingConnection { requests: requests(), output: to_bulk, activity: Activity::default() },
+        responses: account(Share::Outgoing),
+        placeholders: Placeholders::new(),
         server,
         hello,
         jobs,
-        main: IncomingConnection { output: to_main, activity: Activity::default() },
-        bulk: IncomingConnection { output: to_bulk, activity: Activity::default() },
-        placeholders: Placeholders::new(),
-        held_budget: Arc::new(Semaphore::new(HELD_BYTES_MAX)),
     };
 
     let serve_bulk = async {
@@ -103,7 +120,7 @@ impl IncomingConnection {
     async fn send_keepalives(&self) {
         loop {
             if self.activity.next_interval().await {
-                let _closing = self.output.send(keepalive::encode());
+                let _closing = self.output.send(Answer { slices: keepalive::encode(), charge: None });
             }
         }
     }
@@ -115,59 +132,63 @@ impl IncomingLane {
             Lane::Bootstrap => (BOOTSTRAP_FRAME_BYTES_MAX, 4 << 10),
             _ => (FRAME_BYTES_MAX, 64 << 10),
         };
-        let activity = &self.main.activity;
-        let mut reader = BufReader::with_capacity(buffer, activity.observe(reader));
+        let mut reader = BufReader::with_capacity(buffer, self.main.activity.observe(reader));
         while let Some(length) = read_length(&mut reader, max).await? {
             if length == 0 && self.has_keepalives {
                 continue;
             }
-            activity.set_paused(true);
-            let permit = self.server.take_budget(self.hello.lane, length).await;
-            activity.set_paused(false);
-
-            let frame = read_rest(&mut reader, length).await?;
-            let permit = self.reserve_for_decompression(&frame, permit, activity).await;
-            if frame.service == Service::Placeholder && self.has_bulk {
-                self.placeholders.push(frame.id, frame.group);
-            } else if self.placeholders.blocks(frame.group) {
-                // The large request that this one waits for may need the lane's whole budget.
-                drop(permit);
-                self.hold(frame).await?;
+            let received = self.receive(&self.main, &mut reader, length).await?;
+            let Frame { service, id, group, .. } = received.frame;
+            if service == Service::Placeholder && self.has_bulk {
+                self.placeholders.push(id, group);
+            } else if self.placeholders.blocks(group) {
+                self.hold(received).await?;
             } else {
-                self.start(Received { frame, permit }).await?;
+                self.start(received).await?;
             }
         }
         Ok(())
     }
 
-    /// Exchanges the permit of a frame with compressed entries for one that covers their uncompressed size.
-    async fn reserve_for_decompression(
+    /// Reads a frame of `length` bytes once the memory budget has room for it. Compressed entries are charged with
+    /// their uncompressed size.
+    async fn receive(
         &self,
-        frame: &Frame,
-        permit: Option<OwnedSemaphorePermit>,
-        activity: &Activity,
-    ) -> Option<OwnedSemaphorePermit> {
-        let saved = compression_saved_bytes(frame);
-        if saved == 0 {
-            return permit;
+        connection: &IncomingConnection,
+        reader: &mut (impl AsyncRead + Unpin),
+        length: usize,
+    ) -> io::Result<Received> {
+        let mut charge = self.reserve(connection, length).await;
+        let frame = read_rest(reader, length).await?;
+        let saved = compression_saved_bytes(&frame);
+        if saved > 0 {
+            // Connections that kept their charges while they wait for more could deadlock.
+            drop(charge);
+            charge = self.reserve(connection, length + saved).await;
         }
+        Ok(Received { frame, charge })
+    }
 
-        // Connections that kept their permits while they wait for more could deadlock.
-        drop(permit);
-        activity.set_paused(true);
-        let permit = self.server.take_budget(self.hello.lane, frame.length() + saved).await;
-        activity.set_paused(false);
-        permit
+    async fn reserve(&self, connection: &IncomingConnection, bytes: usize) -> Option<Charge> {
+        let account = connection.requests.as_ref()?;
+        connection.activity.set_paused(true);
+        while matches!(self.hello.lane, Lane::Append | Lane::Snapshot) && self.server.services.is_disk_backlogged() {
+            sleep(DISK_CHECK_INTERVAL).await;
+        }
+        self.responses.until_at_most(self.responses.capacity()).await;
+        let charge = account.take(bytes).await;
+        connection.activity.set_paused(false);
+        Some(charge)
     }
 
     /// Holds a request back until the earlier requests of its group have arrived on the bulk connection.
-    async fn hold(&self, frame: Frame) -> io::Result<()> {
-        let bytes = (frame.length() + compression_saved_bytes(&frame)).min(HELD_BYTES_MAX) as u32;
-        self.main.activity.set_paused(true);
-        let permit = self.held_budget.clone().acquire_many_owned(bytes).await.ok();
-        self.main.activity.set_paused(false);
+    async fn hold(&self, mut request: Received) -> io::Result<()> {
+        // A new charge is never the share's overdraft, which those earlier requests may need.
+        if let (Some(charge), Some(account)) = (&mut request.charge, &self.main.requests) {
+            *charge = account.charge(charge.bytes());
+        }
 
-        match self.placeholders.hold(frame.group, Received { frame, permit }) {
+        match self.placeholders.hold(request.frame.group, request) {
             Some(unblocked) => self.start(unblocked).await,
             None => Ok(()),
         }
@@ -180,17 +201,15 @@ impl IncomingLane {
             if length == 0 {
                 continue;
             }
-            // The placeholder comes first, because the main connection needs budget to read up to it.
+            // The placeholder comes first, because the main connection needs memory to read up to it.
             activity.set_paused(true);
             self.placeholders.wait_for_one().await;
-            let permit = self.server.take_budget(self.hello.lane, length).await;
             activity.set_paused(false);
 
-            let frame = read_rest(&mut reader, length).await?;
-            let permit = self.reserve_for_decompression(&frame, permit, activity).await;
-            let held = self.placeholders.release(frame.id)?;
-            if frame.service != Service::Placeholder {
-                self.start(Received { frame, permit }).await?;
+            let received = self.receive(&self.bulk, &mut reader, length).await?;
+            let held = self.placeholders.release(received.frame.id)?;
+            if received.frame.service != Service::Placeholder {
+                self.start(received).await?;
             }
             for request in held {
                 self.start(request).await?;
@@ -202,7 +221,7 @@ impl IncomingLane {
     /// Polls the request's job once, so that work starts in the order of the calls. Never yields, so a request of the
     /// lane's other connection cannot start between two calls.
     async fn start(&self, request: Received) -> io::Result<()> {
-        let Some(mut job) = self.server.begin(&self.hello, request.frame, request.permit)? else { return Ok(()) };
+        let Some(mut job) = self.server.begin(&self.hello, request.frame, request.charge)? else { return Ok(()) };
         match futures::poll!(&mut job) {
             std::task::Poll::Ready(frame) => self.respond(frame),
             std::task::Poll::Pending => drop(self.jobs.send(job)),
@@ -213,7 +232,8 @@ impl IncomingLane {
     fn respond(&self, frame: Frame) {
         let is_bulk = self.has_bulk && frame.length() > SMALL_RESPONSE_BYTES_MAX;
         let connection = if is_bulk { &self.bulk } else { &self.main };
-        let _closing = connection.output.send(frame.encode());
+        let charge = Some(self.responses.charge(frame.length()));
+        let _closing = connection.output.send(Answer { slices: frame.encode(), charge });
     }
 }
 
@@ -221,18 +241,30 @@ fn compression_saved_bytes(frame: &Frame) -> usize {
     if frame.service == Service::Raft { raft::compression_saved_bytes(&frame.head, &frame.body) } else { 0 }
 }
 
+/// The share of a lane's requests. The lanes without one never wait for memory.
+fn share_of(lane: Lane) -> Option<Share> {
+    match lane {
+        Lane::Append | Lane::AppendBulk => Some(Share::Replication),
+        Lane::Queue | Lane::QueueBulk => Some(Share::Forwarded),
+        Lane::Snapshot => Some(Share::Snapshots),
+        Lane::Control | Lane::Bootstrap | Lane::Subjects | Lane::Probe | Lane::Inquiry => None,
+    }
+}
+
 async fn write_answers(
-    answers: &mut mpsc::UnboundedReceiver<Vec<Bytes>>,
+    answers: &mut mpsc::UnboundedReceiver<Answer>,
     writer: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
     let mut slices = Slices::default();
+    let mut charges = Vec::new();
     while let Some(first) = answers.recv().await {
-        slices.push(first);
-        for _ in 0..63 {
-            let Ok(next) = answers.try_recv() else { break };
-            slices.push(next);
+        let waiting = std::iter::from_fn(|| answers.try_recv().ok()).take(63);
+        for answer in std::iter::once(first).chain(waiting) {
+            slices.push(answer.slices);
+            charges.extend(answer.charge);
         }
         slices.write_to(writer).await?;
+        charges.clear();
     }
     Ok(())
 }
