@@ -193,15 +193,14 @@ pub fn hosts_of(bind: Option<SocketAddr>, advertise: Option<&str>) -> impl Itera
 /// Bounds on memory and sizes; all in bytes unless the name says otherwise.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Appends admitted but not yet committed, all partitions together.
+    /// Sizes the share of the appends that are admitted but not yet committed. One log may hold three times as much.
     pub append_bytes: usize,
-    /// Entries received from peers and not yet durable.
+    /// The size of each of the shares for the entries, the forwarded requests and the snapshots of other nodes.
     pub peer_append_bytes: usize,
     /// The node-wide cache of recent log entries.
     pub tail_cache_bytes: usize,
-    /// Memory for requests in progress, per protocol; half of it is for large requests. A request longer than that half
-    /// takes the whole half and exceeds the budget by the rest. At most `append_bytes`, so that producers wait and are
-    /// not rejected.
+    /// The size of the shares for the requests and for the responses of all protocols. At most three times
+    /// `append_bytes`, so that producers wait and are not rejected.
     pub request_memory_bytes: usize,
     /// The longest request frame (`socket.request.max.bytes`).
     pub request_bytes_max: usize,

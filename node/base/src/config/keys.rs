@@ -152,8 +152,8 @@ keys! {
          one node. The value on a partition's leader applies.";
     "limits.request_bytes_max" node.limits.request_bytes_max as ByteSize: "Maximum size of a request.";
     "limits.request_memory_bytes" node.limits.request_memory_bytes as ByteSize:
-        "Memory for requests in progress, per protocol. A connection can use up to an eighth of the free part to read \
-         ahead. Requests larger than half of this value are processed one at a time and can exceed the limit.";
+        "Memory for the requests of all clients. Their unread responses get the same amount, and routed copies of \
+         messages get half. One request at a time can exceed the limit.";
     "limits.fetch_bytes_max" node.limits.fetch_bytes_max as ByteSize: "Maximum size of a Kafka fetch response.";
     "limits.fetch_sessions_max" node.limits.fetch_sessions_max: "Maximum number of cached Kafka fetch sessions.";
     "limits.fetch_session_partitions_max" node.limits.fetch_session_partitions_max:
@@ -163,9 +163,12 @@ keys! {
     "limits.shard_offsets_max" node.limits.shard_offsets_max:
         "Maximum number of committed offsets per coordinator shard. Every 64 bytes of name and metadata count as one \
          additional offset. The value on the shard's leader applies.";
-    "limits.append_bytes" node.limits.append_bytes as ByteSize: "Memory for writes that are waiting to be committed.";
+    "limits.append_bytes" node.limits.append_bytes as ByteSize:
+        "Limits the writes that are waiting to be committed. A partition rejects writes at three times this value, \
+         and a node at four times.";
     "limits.peer_append_bytes" node.limits.peer_append_bytes as ByteSize:
-        "Memory for log entries from other nodes that are waiting for an fsync.";
+        "Memory for log entries from other nodes that are waiting for an fsync. Forwarded requests and snapshots each \
+         get the same amount.";
     "limits.tail_cache_bytes" node.limits.tail_cache_bytes as ByteSize:
         "Memory for the cache of the newest log entries.";
     "storage.memtable_bytes" node.storage.memtable_bytes as ByteSize:

@@ -55,12 +55,10 @@ impl Default for EngineTuning {
     }
 }
 
-/// `limits.request_memory_bytes` and `limits.append_bytes` decide which writes a node accepts, so they never shrink.
-/// A node with little memory shrinks only these buffers, whose sizes are derived from the two settings.
+/// `limits.append_bytes` decides which writes a node accepts, so it never shrinks. A node with little memory shrinks
+/// only the buffer whose size is derived from the setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BufferScale {
-    /// Applies to the requests that connections read ahead, and to the messages that wait for slow subscribers.
-    pub connections: Percent,
     /// Applies to the entries that a leader queues for its own disk.
     pub disk_queue: Percent,
 }

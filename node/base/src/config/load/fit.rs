@@ -1,5 +1,5 @@
 //! Derives the defaults of threads, caches and buffers from the cores and the memory of a node (ADR 042).
-//! Invariants: an explicit setting is never changed, and neither is a limit above which the node rejects writes.
+//! Invariants: an explicit setting is never changed, and a limit above which the node rejects writes never shrinks.
 
 use super::{Loaded, Source};
 use crate::config::resources::{Machine, MachineMemory, Percent};
@@ -9,8 +9,11 @@ const MIB: u64 = 1 << 20;
 /// The buffers have their smallest sizes with this much memory, and their full sizes from `MEMORY_BYTES_FULL` on.
 pub const MEMORY_BYTES_MIN: u64 = 512 * MIB;
 const MEMORY_BYTES_FULL: u64 = 2_048 * MIB;
-/// The request budgets of the four protocols, which do not shrink.
-const REQUESTS_BYTES: u64 = 256 * MIB;
+/// The memory that the process and the clients' shares of the budget need on the smallest node.
+const BASE_BYTES: u64 = 256 * MIB;
+/// `limits.request_memory_bytes` grows by 1/`REQUEST_MEMORY_PART` of the memory above `MEMORY_BYTES_MIN`. It ends at
+/// what one log may have in flight, so that producers wait and are not rejected.
+const REQUEST_MEMORY_PART: u64 = 12;
 /// Every thread has a stack and keeps freed memory, so a small container on a large host must not use all cores.
 const MEMORY_BYTES_PER_CORE: u64 = 128 * MIB;
 /// Each of the two caches takes 1/`CACHE_PART` of the memory.
@@ -21,7 +24,7 @@ const CACHE_BYTES_MAX: u64 = 64 << 30;
 const FLUSH_BYTES_PER_SECOND_PER_CORE: u64 = 128 * MIB;
 
 /// The settings whose defaults depend on the machine.
-pub(super) const AUTOMATIC: [&str; 9] = [
+pub(super) const AUTOMATIC: [&str; 10] = [
     "runtime.workers",
     "storage.read_threads",
     "storage.background_jobs",
@@ -31,6 +34,7 @@ pub(super) const AUTOMATIC: [&str; 9] = [
     "storage.memtable_bytes",
     "storage.compaction_memory",
     "limits.peer_append_bytes",
+    "limits.request_memory_bytes",
 ];
 
 impl Loaded {
@@ -82,8 +86,10 @@ impl Loaded {
         let cache = (memory.bytes.max(MEMORY_BYTES_MIN) / CACHE_PART).min(cache_max) as usize;
         let bytes = memory.bytes.clamp(MEMORY_BYTES_MIN, MEMORY_BYTES_FULL);
         let scale = percent(bytes, MEMORY_BYTES_FULL);
-        // The memtables shrink faster than the memory, to make room for the request budgets.
-        let memtable_scale = percent(bytes - REQUESTS_BYTES, MEMORY_BYTES_FULL - REQUESTS_BYTES);
+        // The memtables shrink faster than the memory, to make room for what cannot shrink.
+        let memtable_scale = percent(bytes - BASE_BYTES, MEMORY_BYTES_FULL - BASE_BYTES);
+        let request_growth = ((bytes - MEMORY_BYTES_MIN) / REQUEST_MEMORY_PART) as usize;
+        let request_memory = Limits::default().request_memory_bytes + request_growth;
 
         let limits = &mut self.settings.node.limits;
         let storage = &mut self.settings.node.storage;
@@ -94,18 +100,15 @@ impl Loaded {
             ("storage.memtable_bytes", &mut storage.memtable_bytes, memtable_scale.of(full.memtable_bytes)),
             ("storage.compaction_memory", &mut storage.compaction_memory, scale.of(full.compaction_memory)),
             ("limits.peer_append_bytes", &mut limits.peer_append_bytes, scale.of(Limits::default().peer_append_bytes)),
+            ("limits.request_memory_bytes", &mut limits.request_memory_bytes, request_memory),
         ] {
             if !self.origin.contains_key(key) {
                 *size = fitted - fitted % MIB as usize;
             }
         }
 
-        let buffers = &mut self.settings.resources.buffers;
-        if !self.origin.contains_key("limits.request_memory_bytes") {
-            buffers.connections = scale;
-        }
         if !self.origin.contains_key("limits.append_bytes") {
-            buffers.disk_queue = scale;
+            self.settings.resources.buffers.disk_queue = scale;
         }
     }
 }
@@ -122,6 +125,7 @@ mod tests {
     use crate::config::Config;
     use crate::config::load::{Sources, check, load};
     use crate::config::resources::BufferScale;
+    use crate::memory::{Memory, Share};
 
     fn machine(cores: u32, mib: u64, is_limit: bool) -> Machine {
         Machine { cores, memory: Some(MachineMemory { bytes: mib * MIB, is_limit }) }
@@ -148,13 +152,13 @@ mod tests {
     fn defaults_follow_the_cores_and_the_memory() {
         let shared = machine(12, 3_072, false).divided_among(NonZeroU32::new(3).unwrap());
         for (machine, expected) in [
-            (machine(1, 100, true), "2, 2, 2, 256, 16, 16, 8, 8, 16"),
-            (machine(64, 512, true), "4, 4, 2, 512, 16, 16, 8, 8, 16"),
-            (shared, "4, 4, 2, 512, 32, 32, 26, 16, 32"),
-            (machine(2, 2_048, true), "2, 2, 2, 256, 64, 64, 64, 32, 64"),
-            (machine(64, 65_536, true), "16, 32, 8, 8 GiB, 2 GiB, 2 GiB, 64, 32, 64"),
-            (machine(8, 65_536, false), "8, 8, 4, 1 GiB, 256, 256, 64, 32, 64"),
-            (Machine { cores: 8, memory: None }, "8, 8, 4, 1 GiB, 64, 32, 64, 32, 64"),
+            (machine(1, 100, true), "2, 2, 2, 256, 16, 16, 8, 8, 16, 64"),
+            (machine(64, 512, true), "4, 4, 2, 512, 16, 16, 8, 8, 16, 64"),
+            (shared, "4, 4, 2, 512, 32, 32, 26, 16, 32, 106"),
+            (machine(2, 2_048, true), "2, 2, 2, 256, 64, 64, 64, 32, 64, 192"),
+            (machine(64, 65_536, true), "16, 32, 8, 8 GiB, 2 GiB, 2 GiB, 64, 32, 64, 192"),
+            (machine(8, 65_536, false), "8, 8, 4, 1 GiB, 256, 256, 64, 32, 64, 192"),
+            (Machine { cores: 8, memory: None }, "8, 8, 4, 1 GiB, 64, 32, 64, 32, 64, 64"),
         ] {
             assert_eq!(values(&fitted(machine, &[])), expected, "{machine:?}");
         }
@@ -162,8 +166,8 @@ mod tests {
 
     #[test]
     fn without_a_machine_only_the_memory_setting_changes_the_defaults() {
-        assert_eq!(values(&with(&[])), "2, 2, 2, 256, 64, 32, 64, 32, 64");
-        assert_eq!(values(&with(&["limits.memory_bytes=512MiB"])), "2, 2, 2, 256, 16, 16, 8, 8, 16");
+        assert_eq!(values(&with(&[])), "2, 2, 2, 256, 64, 32, 64, 32, 64, 64");
+        assert_eq!(values(&with(&["limits.memory_bytes=512MiB"])), "2, 2, 2, 256, 16, 16, 8, 8, 16, 64");
     }
 
     #[test]
@@ -176,33 +180,36 @@ mod tests {
         assert_eq!(explicit.settings.resources.buffers, BufferScale::default());
 
         let loaded = fitted(machine(64, 65_536, false), &["limits.memory_bytes=512MiB", "runtime.workers=9"]);
-        assert_eq!(values(&loaded), "9, 4, 2, 512, 16, 16, 8, 8, 16");
+        assert_eq!(values(&loaded), "9, 4, 2, 512, 16, 16, 8, 8, 16, 64");
         assert!(loaded.describe_fit().starts_with("runtime.workers = 9 (explicit), storage.read_threads = 4, "));
     }
 
     #[test]
-    fn every_machine_gets_valid_settings_that_accept_the_same_writes() {
-        let accepted = |limits: &Limits| [limits.request_bytes_max, limits.request_memory_bytes, limits.append_bytes];
+    fn every_machine_gets_valid_settings_that_reject_no_more_writes() {
+        let accepted = |limits: &Limits| [limits.request_bytes_max, limits.append_bytes];
+        let fixed = Limits::default();
         for mib in [0, 1, 511, 777, 1 << 20, u64::MAX / MIB] {
             let loaded = fitted(machine(1_000, mib, true), &[]);
             assert!(check::check(&loaded).is_empty(), "{mib} MiB");
-            assert_eq!(accepted(&loaded.settings.node.limits), accepted(&Limits::default()));
+            let limits = &loaded.settings.node.limits;
+            assert_eq!(accepted(limits), accepted(&fixed));
+            assert!((fixed.request_memory_bytes..=3 * fixed.append_bytes).contains(&limits.request_memory_bytes));
         }
     }
 
     /// The rows are those of the table in docs/operate/sizing.md.
     #[test]
-    fn the_buffers_leave_an_eighth_of_the_memory_to_the_process() {
+    fn the_buffers_leave_a_fifth_of_the_memory_to_the_process() {
         for mib in (512..=4_096).step_by(32) {
             let settings = fitted(machine(2, mib, true), &[]).settings;
             let Config { limits, storage, .. } = settings.node;
             let scale = settings.resources.buffers;
+            let memory = Memory::new(&limits);
+            // The share of the appends counts bytes that the other shares count too.
+            let shares = Share::ALL.into_iter().filter(|share| *share != Share::Appends);
             let buffers = [
-                4 * (limits.request_memory_bytes / 4 * 3),
-                3 * (limits.request_memory_bytes / 4),
-                3 * scale.connections.of(limits.request_memory_bytes),
+                shares.map(|share| memory.usage(share).capacity).sum(),
                 scale.disk_queue.of(limits.append_bytes),
-                3 * limits.peer_append_bytes,
                 limits.tail_cache_bytes,
                 8 << 20,
                 limits.tail_cache_bytes / 2,
@@ -211,7 +218,7 @@ mod tests {
                 storage.compaction_memory,
             ];
             let total_mib = buffers.iter().sum::<usize>() as u64 / MIB;
-            assert!(total_mib <= mib - mib / 8, "{total_mib} of {mib} MiB");
+            assert!(total_mib <= mib - mib / 5, "{total_mib} of {mib} MiB");
         }
     }
 }
