@@ -189,6 +189,13 @@ groups:
         annotations:
           summary: "Something that accumulates, such as topics, groups or transactional ids, has reached 80% of its limit. `flotilla cluster health` names the limit and the remedy."
           runbook: docs/runbook.md#a-limit-is-nearly-reached
+      - alert: MemoryShort
+        expr: flotilla:findings{kind="memory_short"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Requests wait for a node's memory, or stalled clients, queues or nodes hold much of it. `flotilla cluster health` names them and the remedy."
+          runbook: docs/runbook.md#a-node-is-short-of-memory
       - alert: BoundReached
         expr: flotilla:findings{kind="bound_reached"} > 0
         for: 5m

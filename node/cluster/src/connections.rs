@@ -397,6 +397,12 @@ impl Connections {
         self.registry.open.lock().values().map(report).collect()
     }
 
+    /// Describes the open connection that has this [`RegisteredConnection::id`], without its traffic.
+    #[doc(hidden)]
+    pub fn client_here(&self, id: u64) -> Option<ClientReport> {
+        self.registry.open.lock().get(&id).map(|open| open.report.clone())
+    }
+
     /// Lists the AMQP connections on this node that have completed their handshake.
     #[doc(hidden)]
     pub fn connections_here(&self) -> Vec<ConnectionReport> {

@@ -20,6 +20,7 @@ pub mod recovery;
 pub mod reports;
 pub mod requests;
 pub mod security;
+pub mod shortages;
 pub mod streams;
 pub mod subjects;
 pub mod tools;

@@ -34,6 +34,7 @@ pub(crate) fn of_node(node: &NodeHandles) -> Handlers {
 fn add_node_handlers(node: &NodeHandles, handlers: &mut Handlers) {
     handlers.on(node, |node, Security {}| async move { Ok(node.access.report_here()) });
     handlers.on(node, |node, NearLimits {}| async move { Ok(node.monitor.near_limits_here()) });
+    handlers.on(node, |node, MemoryShortages {}| async move { Ok(node.monitor.memory_shortages_here()) });
     handlers.on(node, |node, History { subject, span }| async move { Ok(node.monitor.series_here(&subject, span)) });
     handlers.on(node, |node, ActiveConsumers { log }| async move { Ok(active_consumers(&node, log)) });
     handlers.on(node, |node, DeleteGroup { group }| async move {

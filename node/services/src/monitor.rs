@@ -26,6 +26,7 @@ mod jetstream;
 mod lag;
 mod limits;
 mod losses;
+mod memory;
 mod migrations;
 mod racks;
 mod rules;

@@ -1,4 +1,5 @@
 //! Topics and configs: created, grown, described, altered, deleted, with Kafka's codes for what is wrong.
+use node::memory::{Holder, Share};
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
 use wire::kafka::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreatableTopicResult};
 use wire::kafka::messages::delete_topics::DeleteTopicState;
@@ -13,7 +14,7 @@ use wire::kafka::messages::{
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use crate::support::client::Client;
-use crate::support::node::{ask_for, batch, produce, produced, start, start_with};
+use crate::support::node::{ask_for, batch, produce, produced, start, start_with, until};
 
 fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic {
     CreatableTopic { name: name.to_owned().into(), num_partitions, replication_factor, ..Default::default() }
@@ -103,6 +104,40 @@ async fn health_and_metrics_warn_before_a_limit_is_reached() {
     let metrics = node.handles().metrics().encode();
     assert!(metrics.contains(r#"flotilla_limit_used{limit="replicas"} 4"#), "{metrics}");
     assert!(metrics.contains(r#"flotilla_findings{kind="limit_near",severity="warning"} 1"#), "{metrics}");
+}
+
+#[tokio::test]
+async fn health_and_metrics_name_the_holders_of_the_memory_for_which_a_request_waits() {
+    let node = start().await;
+    let mut first_client = node.client().await;
+    create(&mut first_client, vec![topic("orders", 1, 1)], true).await;
+    node.topic("orders", 1).await;
+    let handles = node.handles();
+    let account = |holder| handles.memory.account(Share::Publishes, holder);
+
+    let log = account(Holder::Log("orders".into()));
+    let _overdraft = log.take(2 * log.capacity()).await;
+    let _whole_share = account(Holder::Connection(1)).charge(log.capacity());
+    let waiter = account(Holder::Task("test"));
+    let _waiting = tokio::spawn(async move { waiter.take(1).await });
+
+    let finding = until("the finding", || async {
+        Box::pin(handles.monitor.health()).await.into_iter().find(|finding| finding.kind().name == "memory_short")
+    })
+    .await;
+    for part in ["held by topic orders (64.0 MiB", "the kafka client", " at 127.0.0.1:"] {
+        assert!(finding.what().contains(part), "{finding}");
+    }
+
+    Box::pin(handles.monitor.show_health()).await;
+    let metrics = handles.metrics().encode();
+    for line in [
+        r#"flotilla_memory_waiting_requests{share="publishes"} 1"#,
+        r#"flotilla_memory_holder_bytes{share="publishes",kind="log",holder="orders"} 67108864"#,
+        r#"flotilla_findings{kind="memory_short",severity="warning"} 1"#,
+    ] {
+        assert!(metrics.contains(line), "{line} is not in {metrics}");
+    }
 }
 
 #[tokio::test]

@@ -808,6 +808,17 @@ tests:
         eval_time: 3m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a node is short of memory
+    interval: 1m
+    input_series:
+      - { series: 'flotilla:findings{cluster_id="a", instance="a1", kind="memory_short"}', values: 1x6 }
+      - { series: 'flotilla:findings{cluster_id="b", instance="b1", kind="memory_short"}', values: 0x6 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MemoryShort", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="MemoryShort", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: a node cannot fetch the keys of an issuer
     interval: 1m
     input_series:

@@ -26,6 +26,7 @@ RARE_METRICS = {
     "connections_refused": ("counter", ["listener"]),
     "consumer_group_lost_records": ("gauge", ["group", "topic"]),
     "long_transaction_seconds": ("gauge", ["transactional_id", "topic"]),
+    "memory_holder_bytes": ("gauge", ["share", "kind", "holder"]),
     "migration_copy_back_lag": ("gauge", ["migration"]),
     "migration_copy_back_topics": ("gauge", ["migration"]),
     "migration_held_bytes": ("gauge", ["migration"]),

@@ -9,6 +9,7 @@ use prometheus_client::registry::Registry;
 use super::ListenerLabel;
 use super::archive::ArchiveAge;
 use super::automation::AutomationGauges;
+use super::memory::MemoryGauges;
 use super::migrations::MigrationGauges;
 
 /// Label: one node of one cluster.
@@ -60,6 +61,7 @@ pub struct Health {
     pub disk_quota_used: Family<DiskQuotaLabel, Gauge>,
     pub limit_used: Family<LimitLabel, Gauge>,
     pub limit_max: Family<LimitLabel, Gauge>,
+    pub memory: MemoryGauges,
     pub migrations: MigrationGauges,
     pub automation: AutomationGauges,
 }
@@ -81,6 +83,7 @@ impl Health {
         let used = "Usage of a limit. For a limit per virtual host, shard or partition, the usage of the fullest one";
         registry.register("limit_used", used, self.limit_used.clone());
         registry.register("limit_max", "The value of the limit whose usage is reported", self.limit_max.clone());
+        self.memory.register(registry);
         self.migrations.register(registry);
         self.automation.register(registry);
         registry.register_collector(Box::new(self.archive_age.clone()));

@@ -141,6 +141,10 @@ fn alerts_and_dashboards_name_metrics_that_exist() {
     drop(metrics.health.migrations.copy_back_topics.get_or_create(&MigrationLabel::default()));
     drop(metrics.health.refused.get_or_create(&ListenerLabel { listener: "kafka" }));
     drop(metrics.health.findings.get_or_create(&FindingLabel::default()));
+    let memory = &metrics.health.memory;
+    let share = MemoryShareLabel::default();
+    drop((memory.capacity.get_or_create(&share), memory.used.get_or_create(&share)));
+    drop(memory.holders.get_or_create(&MemoryHolderLabel::default()));
     let encoded = metrics.encode();
     let types = encoded.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     let known: BTreeSet<String> = types

@@ -71,6 +71,7 @@ fn folded(request: &Request, alike: &[Item]) -> Html {
         ("ineffective_rule", _) => "notes about rules that may have no effect",
         ("limit_near", _) => "limits are nearly reached",
         ("long_transaction", _) => "long-running transactions are blocking consumers",
+        ("memory_short", _) => "shares of the nodes' memory are short",
         ("migration_running", _) => "migrations are in progress",
         ("migration_stopped", _) => "problems are blocking a migration",
         ("migration_unattended", _) => "migrations are not reporting",

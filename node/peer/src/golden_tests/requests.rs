@@ -27,6 +27,7 @@ use crate::rpc::queues::{PeekState, Peeked, SeekTo};
 use crate::rpc::recovery::{REPLICAS_PER_REQUEST, RecoveryStep, ResolvedTransaction, StepReport};
 use crate::rpc::reports::{self, GroupState, OffsetLookup, Rebalanced};
 use crate::rpc::requests::*;
+use crate::rpc::shortages::MemoryShortage;
 use crate::rpc::transactions::{
     AddressedMarker, Consent, ITEMS_PER_REQUEST, PartitionTransactions, ShardTransactions, TransactionFilter,
     TransactionKey, TransactionPartition, TransactionReport, Verification,
@@ -78,6 +79,15 @@ fn nodes(test: &mut impl ExampleCheck) {
     test.check(Duplicates {}, [(NODE, "n9:9740".to_owned())].into());
     test.check(NearLimits {}, vec![sample::limit_usage()]);
     test.check(Migrations {}, [("old".to_owned(), sample::led_mirrors())].into());
+
+    let shortage = MemoryShortage {
+        share: "responses".to_owned(),
+        used_bytes: 300,
+        capacity_bytes: 1 << 26,
+        message: "stalled".to_owned(),
+        advice: "Close the connection.".to_owned(),
+    };
+    test.check(MemoryShortages {}, vec![shortage]);
 
     let points = vec![tools::Point { written: 0.1, consumed: 1.0, waiting: f32::INFINITY }];
     let history = History { subject: tools::ChartTarget::Topic(TOPIC), span: tools::Span::Day };

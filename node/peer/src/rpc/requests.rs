@@ -23,6 +23,7 @@ use super::queues::{GatewayState, QueueStats, ReplyOutcome, SeekTo};
 use super::recovery::{RecoveryStep, StepReport};
 use super::reports::{self, NodeState, OffsetLookup, Rebalanced};
 use super::security::NodeSecurity;
+use super::shortages::MemoryShortage;
 use super::subjects::{Interest, MemberLogin, Taken};
 use super::tools::{self, ChartTarget, DeadLetterRoute, LogState, QueueCursorView, Scanned, Series, Span};
 use super::transactions::{
@@ -60,6 +61,10 @@ declare_requests! {
     Duplicates {} -> BTreeMap<NodeId, String>, Reads within 2_000 ms;
     /// The nearly reached limits of the metadata, of the receiver, and of the logs that it leads.
     NearLimits {} -> Vec<LimitUsage>, Reads within 2_000 ms;
+    /// The shares of the receiver's memory budget that are short.
+    MemoryShortages {} -> Vec<MemoryShortage>, Reads within 2_000 ms {
+        const SINCE: u16 = 21;
+    };
     /// The partitions of each migration that the receiver leads.
     Migrations {} -> MigrationTotals, Reads within 2_000 ms;
     /// The receiver's share of a chart.

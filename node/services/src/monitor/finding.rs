@@ -16,6 +16,7 @@ use std::fmt;
 use node_cluster::{Difference, NodeFault};
 use node_delivery::{CursorBound, ReachedBound};
 use node_peer::rpc::limits::LimitUsage;
+use node_peer::rpc::shortages::MemoryShortage;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -111,6 +112,8 @@ pub enum Finding {
     DiskQuotaLow { entity: String, percent: u64 },
     /// Something that accumulates has reached at least 80% of its limit.
     LimitNear { usage: LimitUsage },
+    /// Requests wait for a share of a node's memory budget, or stalled clients, queues or nodes fill the share.
+    MemoryShort { node: u32, shortage: MemoryShortage },
     /// A queue or a named cursor is blocked because it has reached a limit.
     BoundReached { reached: ReachedBound },
     /// A share group cannot read a partition, because a cursor of another protocol has the same name there.
@@ -205,6 +208,7 @@ impl Finding {
             | Self::NodeUnready { node, .. }
             | Self::MetadataStale { node }
             | Self::NodeStalls { node }
+            | Self::MemoryShort { node, .. }
             | Self::ClockWrong { node, .. }
             | Self::Drained { node }
             | Self::Leaving { node } => Some(*node),

@@ -77,14 +77,15 @@ impl Monitor {
     }
 
     /// Asks every node for what only that node knows: its bounds, its open transactions, its certificate, its part
-    /// in the archive, and the duplicates that it has rejected.
+    /// in the archive, the duplicates that it has rejected, and the holders of its memory.
     async fn reported_findings(&self) -> Vec<Finding> {
-        let (reached, long, reports, archive, duplicates) = tokio::join!(
+        let (reached, long, reports, archive, duplicates, mut findings) = tokio::join!(
             self.queues.delivery().reports().reached_bounds(),
             timeout(TRANSACTIONS_TIMEOUT, Box::pin(self.long_transactions())),
             self.call_each(Security {}),
             Box::pin(self.archiver.status()),
-            Box::pin(self.call_all(Duplicates {}))
+            Box::pin(self.call_all(Duplicates {})),
+            Box::pin(self.memory_findings())
         );
         let duplicates = duplicate_findings(duplicates.into_iter().flatten().collect());
         let issuers = issuer_findings(&reports);
@@ -93,7 +94,9 @@ impl Monitor {
         });
         let bounds = reached.into_iter().map(Finding::of_bound);
         let long = long.unwrap_or_default().into_iter().map(|held| Finding::LongTransaction { held });
-        faults.chain(issuers).chain(bounds).chain(long).chain(duplicates).chain(archive_findings(&archive)).collect()
+        findings.extend(faults.chain(issuers).chain(bounds).chain(long).chain(duplicates));
+        findings.extend(archive_findings(&archive));
+        findings
     }
 
     async fn damage_of_all_nodes(&self) -> Vec<Finding> {
@@ -160,6 +163,7 @@ impl Monitor {
         reported.extend(self.unfinished_recovery().await);
         reported.extend(duplicate_findings(self.peers.directory().duplicates()));
         reported.extend(self.show_limits());
+        reported.extend(self.show_memory());
         reported.extend(show_migrations(self));
         reported.extend(unreachable_issuers(self.node_id(), &self.cluster.access().tokens().reports()));
         reported.extend(self.disk_alarms().iter().map(|node| Finding::DiskLow { node: node.0, advice: String::new() }));

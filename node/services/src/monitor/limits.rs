@@ -101,9 +101,9 @@ fn eviction_detail(shard: &CoordinatorMachine) -> String {
     detail
 }
 
-fn log_scope(image: &Image, topic: &str, partition: i32) -> String {
+pub(super) fn log_scope(image: &Image, topic: &str, partition: Option<i32>) -> String {
     let Some(known) = image.topic(topic) else { return topic.to_owned() };
-    let log = ConsumedLog::of(image, known, Some(partition));
+    let log = ConsumedLog::of(image, known, partition);
     let scope = format!("{} {log}", image.kind_of(known));
     if log.vhost == DEFAULT_VHOST { scope } else { format!("{scope} in the virtual host {}", log.vhost) }
 }
@@ -173,7 +173,7 @@ impl Monitor {
                     } else {
                         fills.push(of_message_ids(partition, now_ms));
                     }
-                    measurement.add(fills, || log_scope(&image, &placement.topic, placement.index.0));
+                    measurement.add(fills, || log_scope(&image, &placement.topic, Some(placement.index.0)));
                 }
             });
             if is_leader {

@@ -20,6 +20,7 @@ impl Finding {
             }
             Self::DiskQuotaReached { .. } | Self::DiskQuotaLow { .. } => "#a-disk-quota-is-reached",
             Self::LimitNear { .. } => "#a-limit-is-nearly-reached",
+            Self::MemoryShort { .. } => "#a-node-is-short-of-memory",
             Self::NodeDown { .. } => "#a-node-is-down",
             Self::NodeFailed { .. } => "#a-node-is-running-but-has-failed",
             Self::NodeSlow { .. } => "#a-node-is-slow",

@@ -57,6 +57,7 @@ impl Finding {
                 "Delete data, shorten retention, or raise max-disk-bytes with `flotilla quota set`."
             }
             Self::LimitNear { usage } => usage.advice.as_str(),
+            Self::MemoryShort { shortage, .. } => shortage.advice.as_str(),
             Self::LongTransaction { held } => return held.advice(),
             Self::IneffectiveRule { .. } => "",
             Self::MigrationStopped { notice }

@@ -63,6 +63,7 @@ impl Finding {
             Self::DiskQuotaReached { entity, limit_bytes } => disk_quota_reached(entity, *limit_bytes),
             Self::DiskQuotaLow { entity, percent } => format!("{entity} uses {percent}% of its disk quota"),
             Self::LimitNear { usage } => usage.message.clone(),
+            Self::MemoryShort { shortage, .. } => shortage.message.clone(),
             Self::LongTransaction { held } => held.to_string(),
             Self::MigrationStopped { notice }
             | Self::MigrationUnattended { notice }
