@@ -28,7 +28,7 @@ use super::{Length, Room, expiry_time};
 use crate::served_log::{CURSOR, ServedLog, restricts_producers};
 
 /// How long batches wait for a queue that is not open, or for a round that makes no progress. They use the node's
-/// append budget meanwhile, which other partitions need too.
+/// memory for appends meanwhile, which other partitions need too.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Admits the batches that the partition's inbox holds. Never returns.
