@@ -23,6 +23,13 @@ const SOME_BYTES_MIN: usize = SMALL_BYTES / 2;
 pub const STUCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What one holder has of one share. Clones count together.
+///
+/// | The bytes | Method |
+/// | --- | --- |
+/// | can wait | [`Self::take`], and [`Charge::grow`] for the rest of a message |
+/// | can wait, and fewer are enough | [`Self::take_some`], and [`Charge::try_cover`] once the size is known |
+/// | are rejected if they do not fit | [`Self::admit`] |
+/// | exist already | [`Self::charge`] and [`Charge::add`] |
 #[derive(Clone)]
 pub struct Account(Arc<Registered>);
 
@@ -56,7 +63,7 @@ impl Account {
 
     /// The most that this account may hold in order to read ahead. It shrinks as the share fills.
     pub fn part(&self) -> usize {
-        self.0.pool.part()
+        self.0.pool.part(self.held())
     }
 
     /// How many more bytes fit into this account's [`Self::part`].
@@ -86,20 +93,13 @@ impl Account {
         self.take_as(bytes, || self.need()).await
     }
 
-    /// Like [`Self::take`], for bytes that the holder can do without even if it holds nothing, such as a delivery to a
-    /// consumer with unacknowledged messages. Never ends for more than the largest [`Self::part`], so the caller must
-    /// switch to [`Self::take`] once the holder depends on the bytes.
-    pub async fn take_ahead(&self, bytes: usize) -> Charge {
-        self.take_as(bytes, || Need::Ahead).await
-    }
-
     /// Like [`Self::take`], but does not wait, and never uses the overdraft.
     pub fn try_take(&self, bytes: usize) -> Option<Charge> {
         self.0.pool.try_take(&self.0.balance, bytes, self.need()).map(|bytes| self.hold(bytes))
     }
 
     /// Waits for memory for a read of up to `bytes`, which can also do with less. The charge shrinks as the share
-    /// fills. Never waits for the account's own charges.
+    /// fills. Unlike [`Self::take`], it also gets memory beyond the account's part.
     pub async fn take_some(&self, bytes: usize) -> Charge {
         let part = self.part();
         let bytes = bytes.min(part.saturating_sub(self.held()).max(part / SOME_PARTS).max(SOME_BYTES_MIN));
@@ -114,8 +114,12 @@ impl Account {
     /// others leave, but only its [`Self::part`] while it is stuck ([`STUCK_TIMEOUT`]).
     pub fn admit(&self, bytes: usize) -> Option<Charge> {
         let Registered { pool, balance, .. } = &*self.0;
-        let need = if balance.stalled_for() < STUCK_TIMEOUT { Need::Immediate } else { Need::Ahead };
-        pool.try_take(balance, bytes, need).map(|bytes| self.hold(bytes))
+        // Most appends fit into the account's part, and need not read the clock.
+        let granted = match pool.try_take(balance, bytes, Need::Ahead) {
+            None if balance.stalled_for() < STUCK_TIMEOUT => pool.try_take(balance, bytes, Need::Immediate),
+            granted => granted,
+        };
+        granted.map(|bytes| self.hold(bytes))
     }
 
     /// Counts bytes that exist already, without asking. The caller must bound them, usually by [`Self::room`].

@@ -185,12 +185,16 @@ impl Pool {
         }
     }
 
-    /// The most that a holder may have in flight, as long as nobody else takes memory.
-    pub(super) fn part(&self) -> usize {
-        let free = self.free(&self.state.lock());
-        let ReadAhead::Fraction(parts) = self.read_ahead else { return free / (MOST_FACTOR + 1) * MOST_FACTOR };
-        let in_first_half = free.saturating_sub(self.capacity / 2) / parts;
-        in_first_half.max(free.saturating_sub(self.capacity / 8) / CROWDED_PARTS)
+    /// The most that a holder of `held` bytes may have in flight after its next request with `Need::Ahead`.
+    pub(super) fn part(&self, held: usize) -> usize {
+        let free = self.free_bytes();
+        match self.read_ahead {
+            ReadAhead::Fraction(parts) => {
+                let in_first_half = free.saturating_sub(self.capacity / 2) / parts;
+                in_first_half.max(free.saturating_sub(self.capacity / 8) / CROWDED_PARTS)
+            }
+            ReadAhead::Most => (free + held) / (MOST_FACTOR + 1) * MOST_FACTOR,
+        }
     }
 
     pub(super) fn free_bytes(&self) -> usize {

@@ -213,6 +213,16 @@ async fn one_peer_fills_most_of_its_share_and_small_frames_pass_it() {
 }
 
 #[test]
+fn the_room_of_an_account_is_what_it_can_take_at_once() {
+    for share in Share::ALL {
+        let account = memory().account(share, Holder::Connection(1));
+        let _first = account.charge(MIB);
+        assert!(account.try_take(account.room() + 4).is_none(), "{share:?}");
+        assert!(account.try_take(account.room()).is_some(), "{share:?}");
+    }
+}
+
+#[test]
 fn usage_names_the_largest_holder_first() {
     let memory = memory();
     let _small = client(&memory).charge(10);
