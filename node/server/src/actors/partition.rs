@@ -446,7 +446,8 @@ impl Partition {
     /// Proposes the queued appends once [`Linger`] finds them large or old enough.
     fn propose(&self, myself: &ActorRef<Message>, state: &mut State) {
         loop {
-            if !state.local.role().leads {
+            let role = state.local.role();
+            if !role.leads {
                 return self.hold(myself, state);
             }
             if !state.local.raft().can_propose() {
@@ -474,13 +475,6 @@ impl Partition {
                 return;
             }
 
-            let role = state.local.role();
-            if !role.leads {
-                for job in jobs {
-                    let _gone = job.reply.send(Err(Refused::NotLeader(role.leader)));
-                }
-                continue;
-            }
             let jobs = reject_overtaking(jobs);
             if !jobs.is_empty() {
                 self.submit(myself, state, jobs, role.term);
