@@ -170,10 +170,11 @@ async fn a_node_that_connects_anew_ends_the_connection_that_it_left_behind() {
     tokio::time::sleep(Duration::from_millis(100)).await;
     let (_stopper, stop) = Stop::channel();
     let peers = Peers::new(directory(1, address), Arc::new(TcpNet), memory(), Tasks::default(), stop);
-    connected(&peers).await;
-    let mut rest = Vec::new();
-    let ended = timeout(Duration::from_secs(5), left.read_to_end(&mut rest)).await;
-    assert!(ended.is_ok(), "the old connection ends long before a pause within a frame is too long");
+    let replaced = async {
+        connected(&peers).await;
+        let _closed_or_reset = left.read_to_end(&mut Vec::new()).await;
+    };
+    timeout(Duration::from_secs(5), replaced).await.expect("long before a pause within a frame is too long");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -109,15 +109,17 @@ async fn health_and_metrics_warn_before_a_limit_is_reached() {
 #[tokio::test]
 async fn health_and_metrics_name_the_holders_of_the_memory_for_which_a_request_waits() {
     let node = start().await;
-    let mut first_client = node.client().await;
-    create(&mut first_client, vec![topic("orders", 1, 1)], true).await;
     node.topic("orders", 1).await;
+    let mut client = node.client().await;
+    client.call(12, &ask_for("orders", false)).await;
     let handles = node.handles();
+    let is_open = |id: &u64| handles.cluster.connections().client_here(*id).is_some();
+    let newest_connection = (1..1_000).rfind(is_open).unwrap();
     let account = |holder| handles.memory.account(Share::Publishes, holder);
 
     let log = account(Holder::Log("orders".into()));
     let _overdraft = log.take(2 * log.capacity()).await;
-    let _whole_share = account(Holder::Connection(1)).charge(log.capacity());
+    let _whole_share = account(Holder::Connection(newest_connection)).charge(log.capacity());
     let waiter = account(Holder::Task("test"));
     let _waiting = tokio::spawn(async move { waiter.take(1).await });
 
