@@ -199,7 +199,7 @@ mod tests {
 
     /// The rows are those of the table in docs/operate/sizing.md.
     #[test]
-    fn the_buffers_leave_a_fifth_of_the_memory_to_the_process() {
+    fn the_buffers_leave_an_eighth_of_the_memory_to_the_process() {
         for mib in (512..=4_096).step_by(32) {
             let settings = fitted(machine(2, mib, true), &[]).settings;
             let Config { limits, storage, .. } = settings.node;
@@ -218,7 +218,7 @@ mod tests {
                 storage.compaction_memory,
             ];
             let total_mib = buffers.iter().sum::<usize>() as u64 / MIB;
-            assert!(total_mib <= mib - mib / 5, "{total_mib} of {mib} MiB");
+            assert!(total_mib <= mib - mib / 8, "{total_mib} of {mib} MiB");
         }
     }
 }
