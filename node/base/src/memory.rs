@@ -37,6 +37,8 @@ pub enum Share {
     Responses,
     /// The routed copies of messages, until their queue has committed them.
     Publishes,
+    /// The messages that are read from a log for consumers or for another log, until the receiving node has them.
+    Pushes,
     /// The requests that other nodes have forwarded.
     Forwarded,
     /// The writes that this node has accepted for the logs that it leads, until they are committed.
@@ -51,10 +53,11 @@ pub enum Share {
 }
 
 impl Share {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Requests,
         Self::Responses,
         Self::Publishes,
+        Self::Pushes,
         Self::Forwarded,
         Self::Appends,
         Self::Replication,
@@ -79,7 +82,7 @@ impl Share {
     fn pool(self, limits: &Limits) -> Pool {
         match self {
             Self::Requests | Self::Responses => Pool::new(limits.request_memory_bytes, CONNECTION_PARTS),
-            Self::Publishes => Pool::new(limits.request_memory_bytes / 2, LOG_PARTS),
+            Self::Publishes | Self::Pushes => Pool::new(limits.request_memory_bytes / 2, LOG_PARTS),
             Self::Appends => Pool::new(limits.append_bytes * APPENDS_FACTOR, LOG_PARTS),
             Self::Forwarded | Self::Replication | Self::Snapshots => {
                 Pool::new(limits.peer_append_bytes, ReadAhead::Most)

@@ -52,6 +52,11 @@ impl Account {
         Self(Arc::new(Registered { id: pool.register(balance.clone()), pool, balance }))
     }
 
+    /// Opens another account of the same holder and share, whose charges never wait for those of this account.
+    pub fn sibling(&self) -> Self {
+        Self::open(self.0.pool.clone(), self.0.balance.holder.clone())
+    }
+
     /// The size of the whole share.
     pub fn capacity(&self) -> usize {
         self.0.pool.capacity
@@ -120,6 +125,29 @@ impl Account {
             granted => granted,
         };
         granted.map(|bytes| self.hold(bytes))
+    }
+
+    /// Waits for memory for one message that may be held for ever, such as a delivery to a consumer that cannot be
+    /// displaced. Only a message above half of the share can get the overdraft. Unless the holder `is_responsive`, it
+    /// leaves a quarter of the share to the others. The account's own charges do not count, so the caller bounds them.
+    pub async fn take_lasting(&self, bytes: usize, is_responsive: bool) -> Charge {
+        self.take_as(bytes, || self.lasting_need(bytes, is_responsive)).await
+    }
+
+    /// Like [`Self::take_lasting`], but does not wait, and never uses the overdraft.
+    pub fn try_take_lasting(&self, bytes: usize, is_responsive: bool) -> Option<Charge> {
+        let need = self.lasting_need(bytes, is_responsive);
+        self.0.pool.try_take(&self.0.balance, bytes, need).map(|bytes| self.hold(bytes))
+    }
+
+    fn lasting_need(&self, bytes: usize, is_responsive: bool) -> Need {
+        if bytes > self.capacity() / 2 {
+            Need::Essential
+        } else if is_responsive {
+            Need::Lasting
+        } else {
+            Need::Doubtful
+        }
     }
 
     /// Counts bytes that exist already, without asking. The caller must bound them, usually by [`Self::room`].

@@ -74,6 +74,10 @@ pub(super) enum Need {
     Stalled,
     /// The holder is rejected without these bytes, so it gets most of the share, and its last charge may exceed that.
     Immediate,
+    /// Like `Essential`, but the holder may never release the bytes, so it must not get the overdraft.
+    Lasting,
+    /// Like `Lasting`, for a holder that may have stalled already. It leaves room for the others.
+    Doubtful,
 }
 
 /// An account's numbers, which change only under the pool's lock.
@@ -127,6 +131,8 @@ struct State {
     waiters: BTreeMap<Place, Waiter>,
     /// The waiters that are not optional, by their tickets.
     by_age: BTreeMap<u64, (Place, Instant)>,
+    /// Those of them that may get the overdraft.
+    may_overdraw: BTreeMap<u64, Place>,
 }
 
 /// A waiter's place in the order of admission.
@@ -182,6 +188,8 @@ impl Pool {
             Need::Immediate => held / MOST_FACTOR + 1,
             Need::Essential if held == 0 || total <= self.capacity / 4 => bytes.saturating_add(kept),
             Need::Essential | Need::Stalled => bytes.saturating_add(half),
+            Need::Lasting => bytes.saturating_add(kept),
+            Need::Doubtful => bytes.saturating_add(2 * kept),
         }
     }
 
@@ -220,8 +228,11 @@ impl Pool {
             let free_min = self.free_min(balance.held.load(Relaxed), bytes, need);
             let place = Place { free_min, ticket: state.next_id() };
             state.waiters.insert(place, Waiter { balance: balance.clone(), bytes, granted: sender });
-            if need != Need::Ahead {
+            if !matches!(need, Need::Ahead | Need::Doubtful) {
                 state.by_age.insert(place.ticket, (place, Instant::now()));
+            }
+            if matches!(need, Need::Essential | Need::Stalled) {
+                state.may_overdraw.insert(place.ticket, place);
             }
             self.admit_waiters(&mut state);
             place
@@ -254,7 +265,7 @@ impl Pool {
             state.admit(place, |within| Bytes { within, overdrawn: 0 });
         }
         while state.used.overdrawn == 0
-            && let Some(&(place, _)) = state.by_age.values().next()
+            && let Some(&place) = state.may_overdraw.values().next()
         {
             state.admit(place, |overdrawn| Bytes { within: 0, overdrawn });
         }
@@ -305,6 +316,7 @@ impl State {
 
     fn leave(&mut self, place: Place) -> Option<Waiter> {
         self.by_age.remove(&place.ticket);
+        self.may_overdraw.remove(&place.ticket);
         self.waiters.remove(&place)
     }
 

@@ -230,3 +230,16 @@ fn usage_names_the_largest_holder_first() {
     let holders: Vec<_> = memory.usage(Share::Requests).holders.into_iter().map(|usage| usage.holder).collect();
     assert_eq!(holders, [Holder::Task("admin"), Holder::Connection(1)]);
 }
+
+#[tokio::test]
+async fn lasting_charges_leave_room_for_responsive_holders_and_never_take_the_overdraft() {
+    let memory = memory();
+    let account = client(&memory);
+    let fill = |is_responsive| Vec::from_iter(std::iter::from_fn(|| at_once(account.take_lasting(MIB, is_responsive))));
+    let doubtful = fill(false);
+    let responsive = fill(true);
+    assert_eq!((doubtful.len(), responsive.len()), (48, 8));
+
+    assert!(account.sibling().try_take_lasting(1 << 10, false).is_some());
+    assert!(at_once(account.sibling().take_lasting(100 * MIB, false)).is_some());
+}
