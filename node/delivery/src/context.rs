@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::key_order::budget::KeyBudget;
+use crate::push_memory::PushMemory;
 use crate::queue::now::Now;
 use crate::records::RecordFetcher;
 
@@ -41,6 +42,7 @@ struct Inner {
     session: u64,
     records: RecordFetcher,
     key_budget: KeyBudget,
+    push_memory: PushMemory,
     work: mpsc::UnboundedSender<Task>,
 }
 
@@ -58,7 +60,8 @@ impl DeliveryContext {
         let (work, receiver) = mpsc::unbounded_channel();
         let session = rand::random();
         let records = RecordFetcher::new(log.clone());
-        let inner = Inner { log, cluster, session, records, key_budget: KeyBudget::default(), work };
+        let push_memory = PushMemory::new(log.memory.clone());
+        let inner = Inner { log, cluster, session, records, key_budget: KeyBudget::default(), push_memory, work };
         (Self(Arc::new(inner)), receiver)
     }
 
@@ -81,6 +84,10 @@ impl DeliveryContext {
 
     pub(crate) fn key_budget(&self) -> &KeyBudget {
         &self.0.key_budget
+    }
+
+    pub(crate) fn push_memory(&self) -> &PushMemory {
+        &self.0.push_memory
     }
 
     /// Runs `work` as a task of this node's gateway (`gateway_tasks.rs`), which is aborted when the node stops.

@@ -24,12 +24,14 @@ use model::GroupId;
 use model::cursor::ackset::{AckSet, Command, CursorId, Sending};
 use model::pauses::Pauses;
 use model::planted::{self, Bug};
+use node_base::memory::Holder;
 use node_cluster::PeerCallError;
 use node_peer::rpc::log_requests::queues::AppendDeadLetters;
 use node_peer::rpc::queues::DeadLetter;
 
 pub(crate) use self::named_cursor::{accepts_dead_letters, send_cursor_dead_letters, share_target};
 pub(crate) use self::queue::QueueOutbox;
+use crate::push_memory::charge_found;
 use crate::records::Visibility;
 use crate::served_log::{CURSOR, ServedLog};
 use crate::{MISSING_QUEUE_TIMEOUT, PublishOptions};
@@ -137,10 +139,13 @@ async fn send_dead_letters(
     sendings: &[Sending],
     round: &mut Round,
 ) {
+    let mut charge = Box::pin(log.context.push_memory().reserve(Holder::Task("dead letters"))).await;
     let Some((letters, batches)) = letters(log, outbox, target.group, sendings).await else {
         round.failed = true;
         return;
     };
+    charge_found(&mut charge, &batches);
+
     // An unreadable dead letter is marked as sent, because it would otherwise block all later ones.
     if let (true, Some(first)) = (letters.is_empty(), sendings.first()) {
         tracing::warn!(

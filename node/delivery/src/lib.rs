@@ -79,6 +79,7 @@ mod address;
 mod administration;
 mod components;
 mod consumer;
+mod consumer_memory;
 mod context;
 mod cursor_news;
 mod dead_letters;
@@ -98,6 +99,7 @@ mod page;
 mod patterns;
 mod proposals;
 mod proposer;
+mod push_memory;
 mod queue;
 mod reader;
 mod records;
@@ -149,7 +151,7 @@ pub use node_peer::rpc::streams::{
     SubjectCounts, TakeRequest, TrimRequest, TrimStrategy,
 };
 pub use page::{Page, StreamEntry};
-pub use queue::gateway::{GetResult, QueueGateway, Subscription, require_cursor};
+pub use queue::gateway::{GetResult, LEADER_TIMEOUT, QueueGateway, Subscription, require_cursor};
 pub use queue::quota::{Acknowledgers, MeteredCredit};
 pub use reader::gateway::watchers::KnownReader;
 pub use reader::gateway::{ReaderGateway, ReaderPull};

@@ -18,7 +18,8 @@
 //! 3. The loop in `leader.rs` picks a consumer with free credit (`leader/deliver.rs`), and pushes the message to that
 //!    consumer's gateway (`leader/push.rs`).
 //! 4. The gateway records the message as held (`gateway/state.rs`), and forwards it to the protocol
-//!    (`gateway/link/subscription.rs`).
+//!    (`gateway/link/subscription.rs`). It declines a message for which the consumer has no memory
+//!    (`consumer_memory.rs`), and pauses that consumer.
 //! 5. The link sends the consumer's settlement, and keeps it until it is committed. The loop receives it through
 //!    `handle.rs`, and commits all waiting settlements as one `CursorBatch` entry (`leader/pending.rs`).
 //!

@@ -1,5 +1,6 @@
 //! The plain data types that the protocol crates exchange with queues: messages, deliveries, consumers and errors.
 use bytes::Bytes;
+use node_base::memory::Account;
 use tokio::sync::mpsc;
 
 pub use node_peer::rpc::queues::{Deaths, PeekState, PublishOptions, QueueCounts, QueueStats, QueueTraffic, SeekTo};
@@ -76,11 +77,21 @@ pub struct MessagesLost {
     pub queue: String,
 }
 
-/// The channel through which a queue consumer gets its events. Keep the capacity small: backpressure pauses deliveries
-/// only once a few MiB are waiting to enter the channel.
+/// The channel through which a queue consumer gets its events.
 pub type Events = mpsc::Sender<QueueEvent>;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The accounts in `Share::Responses` by which a consumer is paused. A delivery is charged until it is dropped.
+#[derive(Clone)]
+pub struct ConsumerAccounts {
+    /// Takes the charges of this consumer's deliveries, and no others.
+    pub waiting: Account,
+    /// Holds the bytes that the consumer's connection has yet to send.
+    pub output: Option<Account>,
+    /// Whether a settlement shows that the client has read a message.
+    pub acknowledges: bool,
+}
+
+#[derive(Clone, Default)]
 pub struct ConsumerSpec {
     /// How many unsettled messages the consumer may hold, up to `CREDIT_MAX`.
     pub credit: u32,
@@ -89,6 +100,8 @@ pub struct ConsumerSpec {
     pub exclusive: bool,
     /// The maximum number of deliveries per second, or `None` for no limit.
     pub max_rate: Option<u32>,
+    /// `None` if the credit alone bounds the consumer's memory.
+    pub accounts: Option<ConsumerAccounts>,
 }
 
 /// How long a consumer's acknowledgements are delayed because a quota keeps the gateway from reading the connection.

@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::NodeId;
 use model::stream::WantedId;
+use node_base::memory::Holder;
 use node_base::router::AppendChain;
 use node_peer::rpc::log_requests::queues::{
     AppendDeadLetters, CountQueue, GetMessage, PeekQueue, Publish, PurgeQueue, SeekQueue, Settle, SyncConsumers,
@@ -42,7 +43,7 @@ pub(super) fn add(routes: &mut Routes<'_>) {
     routes.add(needs_queue, |led, from, GetMessage { attachment, consumer, .. }| {
         let get = |responder| Command::Get { from, attachment, consumer, awaited: None, responder };
         let got = led.log.queue_loop.ask(get);
-        async move { with_record(&led.log, got.await?).await }
+        async move { with_record(&led.log, from, got.await?).await }
     });
 
     routes.add(|_| Needs::QueueOrStream, count);
@@ -110,8 +111,9 @@ fn count(led: Led, _from: NodeId, request: CountQueue) -> impl Future<Output = R
 }
 
 /// Attaches the record batch to the message of a get (AMQP `basic.get`).
-async fn with_record(log: &ServedLog, got: Option<(Item, u64)>) -> Result<Option<Got>> {
+async fn with_record(log: &ServedLog, gateway: NodeId, got: Option<(Item, u64)>) -> Result<Option<Got>> {
     let Some((item, remaining)) = got else { return confirm(log).await.map(|()| None) };
+    let _charge = log.context.push_memory().reserve(Holder::Node(gateway)).await;
     let mut found =
         log.context.records().records(&log.local, &[item.offset], 0).await.map_err(|_| CallError::NotHere)?;
     let Some((_, batch)) = found.batches.remove(&item.offset) else {

@@ -3,8 +3,10 @@
 //! Each queue gets one link on first use, which lasts until the queue is deleted or the node stops. The link tracks
 //! deliveries until their settlement is committed, and resends requests after a failover, so consumers stay subscribed
 //! when the leader changes. `link.rs` sends the requests, and `state.rs` and `holder.rs` keep the link's state.
+//! `publish_memory.rs` keeps one queue from taking the memory of the others.
 mod holder;
 mod link;
+mod publish_memory;
 mod state;
 
 use std::collections::BTreeMap;
@@ -16,6 +18,7 @@ use futures::future::{BoxFuture, TryFutureExt};
 use model::GroupId;
 use model::controller::topology::Queue;
 use model::stream::{Position, WantedId};
+use node_base::memory::Charge;
 use node_cluster::PeerCallError;
 use node_cluster::access::{Permit, Read, Write};
 use node_peer::rpc::log_requests::queues::{CountQueue, PurgeQueue};
@@ -31,7 +34,7 @@ use crate::context::DeliveryContext;
 use crate::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
 
 /// How long a publish with a confirm waits for a leader, and how long a small publish waits for the leader's response.
-pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client's request other than a publish waits for the queue's leader.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change of the metadata image may take to reach a live node.
@@ -74,11 +77,13 @@ pub struct QueueGateway(Arc<Inner>);
 struct Inner {
     context: DeliveryContext,
     links: Mutex<BTreeMap<LinkKey, Arc<Link>>>,
+    /// Each publish that waits for the memory of an offline queue holds a clone.
+    offline_waits: Arc<()>,
 }
 
 impl QueueGateway {
     pub(crate) fn new(context: DeliveryContext) -> Self {
-        Self(Arc::new(Inner { context, links: Mutex::default() }))
+        Self(Arc::new(Inner { context, links: Mutex::default(), offline_waits: Arc::default() }))
     }
 
     /// Publishes a message to one queue, without the checks of `Queues::admit`. Messages are queued in the order of the
@@ -88,7 +93,17 @@ impl QueueGateway {
         queue: Permit<Write, Arc<Queue>>,
         message: Message,
     ) -> BoxFuture<'static, Result<(), PublishError>> {
-        Box::pin(self.publish(queue.into_inner(), message, None).map_ok(drop))
+        self.publish_charged(queue, message, None)
+    }
+
+    /// Like [`Self::publish_to`], and keeps the `charge` from [`Self::reserve`] until the publish ends.
+    pub fn publish_charged(
+        &self,
+        queue: Permit<Write, Arc<Queue>>,
+        message: Message,
+        charge: Option<Charge>,
+    ) -> BoxFuture<'static, Result<(), PublishError>> {
+        Box::pin(self.publish(queue.into_inner(), message, None, charge).map_ok(drop))
     }
 
     /// Queues a message on the link to `queue` before it returns. The future resolves once the message is committed,
@@ -98,8 +113,9 @@ impl QueueGateway {
         queue: Arc<Queue>,
         message: Message,
         id: Option<WantedId>,
+        charge: Option<Charge>,
     ) -> impl Future<Output = Result<Option<Position>, PublishError>> + use<> {
-        let outcome = self.link(&queue).publish(message, id);
+        let outcome = self.link(&queue).publish(message, id, charge);
         let context = self.0.context.clone();
         async move {
             let gone = || PublishError::Unavailable("this node is stopping".to_owned());

@@ -292,7 +292,10 @@ impl Leader {
         }
 
         match outcome {
-            push::Outcome::Taken => self.deliveries.pushed(to, attachment, left),
+            push::Outcome::Taken(receipt) => {
+                self.deliveries.pushed(to, attachment, left);
+                self.deliveries.follow_receipt(to, attachment, &receipt);
+            }
             push::Outcome::Stale => self.deliveries.drop_stale(to, attachment),
             push::Outcome::Lost(push) if self.deliveries.attachment(to) == Some(attachment) => {
                 self.background.pushes.push(Box::pin(push::again(self.log.clone(), *push)));

@@ -182,7 +182,7 @@ impl StreamGateway {
 
         let options = PublishOptions { key: entry.once.map(digest), ..PublishOptions::default() };
         let message = Message { batch, options, unconfirmed: false, allows_duplicate };
-        let appended = self.0.queues.publish(queue, message, Some(entry.id));
+        let appended = self.0.queues.publish(queue, message, Some(entry.id), None);
         let gateway = self.clone();
         let stream = StreamHandle::clone(stream);
         Ok(Box::pin(async move {

@@ -1,23 +1,26 @@
 //! Pushes the records of a stream to an AMQP consumer, which has no cursor. The consumer's position exists only in the
-//! gateway's memory, and an acknowledgement only returns credit. A subscription buffers at most one page in addition to
-//! the consumer's event channel. A Redis or NATS client may delete a buffered message while the consumer has no credit,
-//! so the subscription asks the leader before it sends such messages, and reads them again if one is missing.
+//! gateway's memory, and an acknowledgement only returns credit. A subscription keeps as much of a page as the consumer
+//! has memory for, and reads the rest again. A Redis or NATS client may delete a buffered message while the consumer
+//! has no credit, so the subscription asks the leader before it sends such messages, and rereads if one is missing.
 //!
 //! Invariant: the consumer receives each retained offset once and in order, even across leader changes.
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::topology::{LogKind, Queue};
+use node_base::memory::Holder;
 use node_cluster::access::{Permit, Read};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use wire::kafka::batch::{BatchHeader, Record};
 
 use super::gateway::StreamGateway;
+use crate::consumer_memory::{Admission, ConsumerMemory, Offer};
 use crate::excerpts::Splitter;
 use crate::queue::gateway::{REQUEST_TIMEOUT, timeout_error};
-use crate::types::Credit;
+use crate::types::{ConsumerAccounts, Credit};
 use crate::{
     ConsumeError, Delivered, Events, Page, QueueEvent, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamError,
     StreamHandle, Subscription,
@@ -25,13 +28,15 @@ use crate::{
 
 /// The number of records that a subscription requests per read, unless its credit limit is higher.
 const READ_AHEAD: u32 = 256;
+/// How long a read keeps its reservation. A read that takes longer waits for a leader, and holds no records.
+const READ_RESERVATION_TIMEOUT: Duration = Duration::from_millis(250);
 
-#[derive(Clone, Debug)]
 pub struct StreamSubscriptionSpec {
     /// The maximum number of unacknowledged messages that the consumer may hold (its prefetch count).
     pub credit: u32,
     pub start: SubscriptionStart,
     pub filter: Option<HeaderFilter>,
+    pub accounts: ConsumerAccounts,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +74,9 @@ struct StreamSubscription {
     sent: u64,
     credit: watch::Receiver<Credit>,
     events: Events,
+    memory: Arc<ConsumerMemory>,
+    /// The most records to read at once. It falls when the consumer has no memory for a page.
+    page_max: usize,
 }
 
 /// Why a subscription has not sent all messages of a page.
@@ -107,10 +115,20 @@ impl StreamGateway {
         };
 
         let (grant, credit) = watch::channel(Credit { limit: spec.credit, settled: 0, is_retired: false });
-        let subscription =
-            StreamSubscription { gateway: self.clone(), stream, filter: spec.filter, next, sent: 0, credit, events };
+        let memory = Arc::new(ConsumerMemory::new(spec.accounts));
+        let subscription = StreamSubscription {
+            gateway: self.clone(),
+            stream,
+            filter: spec.filter,
+            next,
+            sent: 0,
+            credit,
+            events,
+            memory: memory.clone(),
+            page_max: usize::MAX,
+        };
         self.context().work("stream reader", subscription.run());
-        Ok(Subscription::of_stream(Arc::clone(queue), grant))
+        Ok(Subscription::of_stream(Arc::clone(queue), grant, memory))
     }
 
     /// Reads one page from a leader that has confirmed its leadership with a quorum. Fails after `REQUEST_TIMEOUT`,
@@ -152,11 +170,13 @@ impl StreamSubscription {
     async fn deliver(&mut self) -> Result<(), StreamError> {
         let can_delete =
             matches!(self.stream.queue().kind(), LogKind::RedisStream | LogKind::JetStream | LogKind::Bucket);
+        let mut has_backlog = true;
         loop {
-            let count = self.credit.borrow().limit.max(READ_AHEAD) as usize;
-            let span = ReadRange::tail(RangeBound::Offset(self.next), count);
-            let Page { entries, rest, seen, .. } = match self.gateway.read(&self.stream, span).await {
-                Err(StreamError::Unavailable(_)) => continue,
+            let Page { entries, rest, seen, .. } = match self.read(has_backlog).await {
+                Err(StreamError::Unavailable(_)) => {
+                    self.memory.cancel_reservation();
+                    continue;
+                }
                 page => page?,
             };
             let offsets: Option<Vec<i64>> =
@@ -164,8 +184,10 @@ impl StreamSubscription {
 
             // A leader whose log ends before `next` reads from its own end, so skip earlier records and never move
             // `next` backward.
-            let messages = deliveries(entries.into_iter().filter(|entry| self.wants(entry)));
-            self.next = self.next.max(rest.start);
+            let mut messages = deliveries(entries.into_iter().filter(|entry| self.wants(entry)));
+            let admission = self.admit(&mut messages);
+            self.next = admission.declined_from.unwrap_or(self.next.max(rest.start));
+            has_backlog = admission.declined_from.is_some() || !rest.is_empty();
             match self.send(messages, offsets.as_deref()).await {
                 Ok(()) => {}
                 Err(Unsent::ConsumerGone) => return Ok(()),
@@ -175,13 +197,42 @@ impl StreamSubscription {
                 }
             }
 
-            if rest.is_empty() {
-                self.gateway.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
-            } else {
+            if admission.must_pause {
+                self.memory.catch_up().await;
+            }
+            if has_backlog {
                 // A filter may reject many cached pages in a row, in which case nothing else in this loop yields.
                 tokio::task::yield_now().await;
+            } else {
+                self.gateway.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
             }
         }
+    }
+
+    /// Reads the next page. The pages of a backlog are large, so the node limits how many are on their way at once.
+    async fn read(&self, has_backlog: bool) -> Result<Page, StreamError> {
+        let count = self.page_max.min(self.credit.borrow().limit.max(READ_AHEAD) as usize);
+        let mut read = Box::pin(self.gateway.read(&self.stream, ReadRange::tail(RangeBound::Offset(self.next), count)));
+
+        let context = self.gateway.context();
+        if has_backlog && let Some(leader) = context.router.leader(self.stream.queue().partition_group).node {
+            let _charge = context.push_memory().reserve(Holder::Node(leader)).await;
+            if let Ok(page) = timeout(READ_RESERVATION_TIMEOUT, &mut read).await {
+                return page;
+            }
+        }
+        read.await
+    }
+
+    /// Keeps the messages that the consumer has memory for, and adapts the size of the next page.
+    fn admit(&mut self, messages: &mut Vec<Delivered>) -> Admission {
+        let admission = self.memory.admit(messages, Offer { may_decline: true, is_shared: self.filter.is_some() });
+        if admission.declined_from.is_some() {
+            self.page_max = messages.len().max(1);
+        } else if !admission.must_pause {
+            self.page_max = self.page_max.saturating_mul(2);
+        }
+        admission
     }
 
     fn wants(&self, entry: &StreamEntry) -> bool {

@@ -32,8 +32,11 @@ converters! {
         (Request::Letters(letters), batches), publishes::read_dead_letters;
     SyncConsumers { log: _, attachment, all, consumers, gone } =>
         sync_request(attachment, all, consumers, gone), read_synced;
-    Deliver { log: _, attachment, push, items, batches } =>
-        (Request::Deliver { attachment, push, items }, batches), read_done;
+    Deliver { log: _, attachment, push, items, may_decline: _, batches } =>
+        (Request::Deliver { attachment, push, items }, batches), |response, _| match response {
+            Response::Done => Some(Ok(Vec::new())),
+            other => read_error(&other),
+        };
     Settle { log: _, settled } => bare(Request::Settle(settled)), read_done;
     GetMessage { log: _, attachment, consumer } => bare(Request::Get { attachment, consumer }), read_got;
     CountQueue { log: _, renews } => count_request(renews), |response, _| match response {
@@ -132,7 +135,8 @@ pub(super) fn serve(arrival: &Arrival<'_>, request: Request, parts: Vec<Bytes>) 
             serve_queue(arrival, SyncConsumers { log, attachment, all, consumers, gone }, synced)
         }
         Request::Deliver { attachment, push, items } => {
-            serve_queue(arrival, Deliver { log, attachment, push, items, batches: parts }, |()| bare(Response::Done))
+            let request = Deliver { log, attachment, push, items, may_decline: false, batches: parts };
+            serve_queue(arrival, request, |_paused| bare(Response::Done))
         }
         Request::Settle(settled) => serve_queue(arrival, Settle { log, settled }, |()| bare(Response::Done)),
         Request::Get { attachment, consumer } => serve_queue(arrival, GetMessage { log, attachment, consumer }, got),

@@ -118,7 +118,8 @@ fn consumers(test: &mut impl ExampleCheck) {
     test.check(sync, Err(CallError::NotHere));
 
     for response in [Ok(()), Err(CallError::NotHere)] {
-        test.check(Deliver { log: LOG, attachment, push: 1, items: vec![ITEM], batches: batches() }, response);
+        let push = Deliver { log: LOG, attachment, push: 1, items: vec![ITEM], may_decline: false, batches: batches() };
+        test.check(push, response.map(|()| Vec::new()));
         test.check(Settle { log: LOG, settled: vec![settled(Verdict::Accept)] }, response);
     }
     for got in [Ok(Some(Got { item: ITEM, remaining: 7, batch: batch() })), Ok(None), Err(CallError::NotHere)] {

@@ -170,6 +170,14 @@ pub struct Item {
     pub part: u32,
 }
 
+/// A consumer of a push that its gateway has paused. The gateway reports the consumer's credit again when it resumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PausedConsumer {
+    pub consumer: u64,
+    /// How many of the consumer's messages in the push the gateway has kept. The later ones count as unsent.
+    pub accepted: u32,
+}
+
 /// The message that a `basic.get` receives.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Got {

@@ -3,16 +3,13 @@
 //! Invariant: a settled message stays held until the leader confirms that the settlement is committed.
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use model::cursor::ackset::Verdict;
 use node_peer::rpc::queues::{ConsumerState, ConsumerStatus, Hold, Rank};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::consumer_memory::ConsumerMemory;
 use crate::types::{AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, MessagesLost, QueueEvent};
-
-/// The gateway pauses a consumer when more than this many delivered bytes wait for its connection to read them.
-pub(super) const UNREAD_MAX: usize = 4 << 20;
 
 /// A delivered message whose settlement is not known to be committed.
 pub(super) struct Held {
@@ -48,10 +45,10 @@ pub(super) struct Consumer {
     /// Whether this entry only holds messages (for a get, or after a cancel), and does not count as a consumer.
     pub(super) gets: bool,
     pub(super) held: BTreeMap<i64, Held>,
-    /// Whether the leader is told a credit of zero, because `unread` has exceeded `UNREAD_MAX`.
+    /// Whether the leader is told a credit of zero, until the consumer has memory for more messages.
     pub(super) paused: bool,
     pub(super) answer_delay: AnswerDelay,
-    pub(super) unread: Arc<AtomicUsize>,
+    pub(super) memory: Option<Arc<ConsumerMemory>>,
     pub(super) events: mpsc::UnboundedSender<QueueEvent>,
     joined: Option<oneshot::Sender<Result<(), ConsumeError>>>,
     pub(super) signals: ConsumerSignals,
@@ -74,7 +71,7 @@ impl Consumer {
             held: BTreeMap::new(),
             paused: false,
             answer_delay: AnswerDelay::None,
-            unread: Arc::default(),
+            memory: spec.accounts.clone().map(|accounts| Arc::new(ConsumerMemory::new(accounts))),
             events,
             joined: Some(joined),
             signals: ConsumerSignals::default(),

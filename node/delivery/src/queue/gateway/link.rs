@@ -17,11 +17,12 @@ use model::controller::topology::Queue;
 use model::cursor::ackset::Verdict;
 use model::pauses::Pauses;
 use model::stream::WantedId;
+use node_base::memory::{Account, Charge, Holder, Share};
 use node_peer::rpc::log_requests::queues::Deliver;
+use node_peer::rpc::queues::PausedConsumer;
 use node_peer::rpc::streams::CallError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::Instant;
 
 pub use self::subscription::Subscription;
 use self::subscription::pump;
@@ -41,11 +42,16 @@ pub(crate) struct Link {
     wake: Notify,
     /// Notified when a request completes or the link ends, to wake the callers of `until`.
     progress: Notify,
+    /// The queue's account in `Share::Publishes`.
+    pub(super) account: Account,
+    /// Held by the one publish that waits for the account, so that small messages cannot starve a large one.
+    pub(super) turn: tokio::sync::Mutex<()>,
 }
 
 impl Link {
     /// Creates a link, which sends nothing until the caller spawns `Link::run`.
     pub(super) fn new(context: DeliveryContext, queue: Arc<Queue>, session: u64) -> Arc<Self> {
+        let account = context.memory.account(Share::Publishes, Holder::Log(queue.name.as_str().into()));
         Arc::new(Self {
             context,
             queue,
@@ -53,6 +59,8 @@ impl Link {
             state: Mutex::default(),
             wake: Notify::new(),
             progress: Notify::new(),
+            account,
+            turn: tokio::sync::Mutex::default(),
         })
     }
 
@@ -67,9 +75,10 @@ impl Link {
         &self,
         message: Message,
         id: Option<WantedId>,
+        charge: Option<Charge>,
     ) -> Result<oneshot::Receiver<Published>, PublishError> {
         let (responder, outcome) = oneshot::channel();
-        let waiting = QueuedPublish { message, id, since: Instant::now(), responder, doubt: None, floor: None };
+        let waiting = QueuedPublish { id, _charge: charge, ..QueuedPublish::new(message, responder) };
         self.change(|state| state.publish(waiting, self.context.config().limits.request_memory_bytes)).map(|()| outcome)
     }
 
@@ -80,10 +89,10 @@ impl Link {
     ) -> Result<(Subscription, oneshot::Receiver<Result<(), ConsumeError>>), ConsumeError> {
         let (waiting, taken) = mpsc::unbounded_channel();
         let (responder, joined) = oneshot::channel();
-        let (consumer, unread) = self.change(|state| {
+        let (consumer, memory) = self.change(|state| {
             if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.join(spec, waiting, responder)) }
         })?;
-        self.context.work("consumer events", pump(taken, events, unread, Arc::downgrade(self), consumer));
+        self.context.work("consumer events", pump(taken, events, memory, Arc::downgrade(self), consumer));
         Ok((Subscription::new(self.clone(), consumer), joined))
     }
 
@@ -185,11 +194,11 @@ impl Link {
     }
 
     /// Handles a push of the leader. Fails if the attachment is stale or belongs to an earlier run of this node.
-    pub(crate) fn deliver(&self, request: &Deliver) -> Result<(), CallError> {
-        let Deliver { attachment, push, items, batches, .. } = request;
-        let ours = attachment.session == self.session;
-        let taken = ours && self.change(|state| state.deliver(*attachment, *push, items, batches));
-        if taken { Ok(()) } else { Err(CallError::NotHere) }
+    pub(crate) fn deliver(&self, request: &Deliver) -> Result<Vec<PausedConsumer>, CallError> {
+        if request.attachment.session != self.session {
+            return Err(CallError::NotHere);
+        }
+        self.change(|state| state.deliver(request)).ok_or(CallError::NotHere)
     }
 
     /// Returns whether the link has no consumers and nothing to report. A new leader asks this, so the call also wakes

@@ -5,7 +5,6 @@
 //! keeps reporting the consumer, even if it has left, because a leader would otherwise redeliver the message.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,11 +12,14 @@ use model::NodeId;
 use model::cursor::ackset::Verdict;
 use model::planted::{self, Bug};
 use model::stream::{Position, WantedId};
-use node_peer::rpc::queues::{Attachment, ConsumerState, Item, Rank, Settled};
+use node_base::memory::Charge;
+use node_peer::rpc::log_requests::queues::Deliver;
+use node_peer::rpc::queues::{Attachment, ConsumerState, Item, PausedConsumer, Rank, Settled};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::holder::{Consumer, Held, UNREAD_MAX, departed_state, holds};
+use super::holder::{Consumer, Held, departed_state, holds};
+use crate::consumer_memory::{ConsumerMemory, Offer};
 use crate::types::{
     AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, MessagesLost, PublishError, QueueEvent,
 };
@@ -45,9 +47,15 @@ pub(super) struct QueuedPublish {
     /// The lowest offset at which an earlier attempt may have stored the message, which tells the leader how far back
     /// to search for a duplicate.
     pub(super) floor: Option<i64>,
+    /// The message's memory in `Share::Publishes`, unless only its publisher is charged for it.
+    pub(super) _charge: Option<Charge>,
 }
 
 impl QueuedPublish {
+    pub(super) fn new(message: Message, responder: oneshot::Sender<Published>) -> Self {
+        Self { message, id: None, since: Instant::now(), responder, doubt: None, floor: None, _charge: None }
+    }
+
     /// Records that a leader may have appended the message at offset `floor` or later. The first floor is kept, because
     /// it also covers later attempts.
     pub(super) fn note_floor(&mut self, floor: i64) {
@@ -129,6 +137,8 @@ struct AttachmentState {
     number: u64,
     /// The number of the last push received in this attachment.
     pushes: u64,
+    /// The response to that push.
+    paused: Vec<PausedConsumer>,
     /// Set after a failed request, because the leader may still count consumers that have left. The link must then send
     /// the full list of consumers again, even if the list is empty.
     must_resync: bool,
@@ -212,16 +222,16 @@ impl State {
         Attachment { session, number: self.attachment.number }
     }
 
-    /// Adds a consumer. Returns its number, and the shared counter of delivered bytes that its connection has not read.
+    /// Adds a consumer. Returns its number, and its memory if it has accounts.
     pub(super) fn join(
         &mut self,
         spec: &ConsumerSpec,
         events: mpsc::UnboundedSender<QueueEvent>,
         joined: oneshot::Sender<Result<(), ConsumeError>>,
-    ) -> (u64, Arc<AtomicUsize>) {
+    ) -> (u64, Option<Arc<ConsumerMemory>>) {
         let number = self.add(Consumer::new(spec, events, joined));
         self.changed.insert(number);
-        (number, self.consumers[&number].unread.clone())
+        (number, self.consumers[&number].memory.clone())
     }
 
     /// Queues a `basic.get`. Returns the number of the consumer entry that will hold the message.
@@ -322,6 +332,9 @@ impl State {
         let Some(consumer) = self.consumers.get_mut(&number) else { return };
         let Some(held) = consumer.held.get_mut(&offset).filter(|held| held.settled.is_none()) else { return };
         held.settled = Some(verdict);
+        if let Some(memory) = &consumer.memory {
+            memory.note_settlement();
+        }
         let settled = Settled { consumer: number, offset, failures: held.failures, verdict };
         if self.over.is_none() {
             let verdict = is_awaited.then(|| self.progress.next_verdict());
@@ -568,33 +581,51 @@ impl State {
         all_decided
     }
 
-    /// Hands the messages of a leader's push to their consumers. Returns false if the attachment is stale or the link
-    /// has ended.
-    pub(super) fn deliver(&mut self, attachment: Attachment, push: u64, items: &[Item], batches: &[Bytes]) -> bool {
-        if self.attachment.to.is_none() || attachment.number != self.attachment.number || self.is_over() {
-            return false;
+    /// Hands the messages of a leader's push to their consumers, as far as these have memory. Returns the consumers
+    /// that must pause, or `None` if the attachment is stale or the link has ended.
+    pub(super) fn deliver(&mut self, request: &Deliver) -> Option<Vec<PausedConsumer>> {
+        if self.attachment.to.is_none() || request.attachment.number != self.attachment.number || self.is_over() {
+            return None;
         }
-        // The leader has repeated a push that already arrived. Confirm it without delivering twice.
-        if push <= self.attachment.pushes {
-            return true;
+        // The leader has repeated a push that already arrived. Repeat the response without delivering twice.
+        if request.push <= self.attachment.pushes {
+            return Some(self.attachment.paused.clone());
         }
-        self.attachment.pushes = push;
-        let mut events: BTreeMap<u64, Vec<Delivered>> = BTreeMap::new();
-        for item in items {
-            if let Some(delivered) = batches.get(item.part as usize).and_then(|record| self.hold(item, record)) {
-                events.entry(item.consumer).or_default().push(delivered);
+        self.attachment.pushes = request.push;
+        self.attachment.paused.clear();
+
+        let mut by_consumer: BTreeMap<u64, Vec<Delivered>> = BTreeMap::new();
+        for item in &request.items {
+            if let Some(record) = request.batches.get(item.part as usize) {
+                by_consumer.entry(item.consumer).or_default().push(delivered(item, record));
             }
         }
-        for (number, delivered) in events {
-            let Some(consumer) = self.consumers.get_mut(&number) else { continue };
-            let bytes: usize = delivered.iter().map(|message| message.record.len()).sum();
-            let unread = consumer.unread.fetch_add(bytes, Ordering::AcqRel) + bytes;
-            let _gone = consumer.events.send(QueueEvent::Delivered(delivered));
-            if unread > UNREAD_MAX && !std::mem::replace(&mut consumer.paused, true) {
+        let offer = Offer { may_decline: request.may_decline, is_shared: by_consumer.len() > 1 };
+        for (number, messages) in by_consumer {
+            self.deliver_to(number, messages, offer);
+        }
+        Some(self.attachment.paused.clone())
+    }
+
+    fn deliver_to(&mut self, number: u64, mut messages: Vec<Delivered>, offer: Offer) {
+        let Some(consumer) = self.consumers.get_mut(&number) else { return };
+        if let Some(memory) = &consumer.memory
+            && memory.admit(&mut messages, offer).must_pause
+        {
+            self.attachment.paused.push(PausedConsumer { consumer: number, accepted: messages.len() as u32 });
+            if !std::mem::replace(&mut consumer.paused, true) {
+                memory.note_pause();
                 self.changed.insert(number);
             }
         }
-        true
+
+        for &Delivered { offset, failures, .. } in &messages {
+            self.last_serial += 1;
+            consumer.held.insert(offset, Held { failures, serial: self.last_serial, settled: None });
+        }
+        if !messages.is_empty() {
+            let _gone = consumer.events.send(QueueEvent::Delivered(messages));
+        }
     }
 
     /// Records that a consumer holds the message `item`, and returns the delivery. Returns `None` if the consumer has
@@ -604,8 +635,7 @@ impl State {
         self.last_serial += 1;
         let held = Held { failures: item.failures, serial: self.last_serial, settled: None };
         consumer.held.insert(item.offset, held);
-        let Item { offset, failures, redelivered, .. } = *item;
-        Some(Delivered { offset, failures, redelivered, record: record.clone() })
+        Some(delivered(item, record))
     }
 
     /// Cancels all consumers and fails all requests, because the queue is deleted.
@@ -626,6 +656,11 @@ impl State {
         self.departed.clear();
         self.departing.clear();
     }
+}
+
+fn delivered(item: &Item, record: &Bytes) -> Delivered {
+    let Item { offset, failures, redelivered, .. } = *item;
+    Delivered { offset, failures, redelivered, record: record.clone() }
 }
 
 pub(super) fn bytes_of(publishes: &[QueuedPublish]) -> usize {

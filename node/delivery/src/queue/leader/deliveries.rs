@@ -75,6 +75,10 @@ struct Gateway {
     /// Whether a push to this gateway is in flight.
     pushing: bool,
     pushes: u64,
+    /// The byte limit of the next push.
+    push_bytes: usize,
+    /// Whether the gateway has reported its consumers since the last push began.
+    has_synced: bool,
     /// The boot id of the gateway's process, once known. A different id means that the process has restarted.
     boot: Option<u64>,
     /// The number of consecutive liveness checks that the node has failed.
@@ -95,6 +99,19 @@ pub(super) struct Push {
     pub(super) attachment: Attachment,
     pub(super) number: u64,
     pub(super) items: Vec<Outgoing>,
+    /// A single larger message is still sent.
+    pub(super) bytes_max: usize,
+}
+
+/// What became of a push that its gateway has received.
+#[derive(Default)]
+pub(super) struct Receipt {
+    /// The numbers of the consumers that the gateway has paused.
+    pub(super) paused: Vec<u64>,
+    /// Whether the gateway had no memory for some of the messages.
+    pub(super) has_declined: bool,
+    /// Whether the push had reached its byte limit.
+    pub(super) was_full: bool,
 }
 
 /// How far a new leader has come in discovering the existing consumers when a gateway's report arrives.

@@ -1,23 +1,23 @@
 //! Reads the records for a batch of deliveries, called a *push*, and sends them to the consumers' gateway.
 //!
 //! Invariant: a push that may have arrived is resent unchanged under the same number, so that the gateway can ignore
-//! the duplicate.
+//! the duplicate. A push is charged to the node's budget from before its read until the gateway has responded.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::NodeId;
+use node_base::memory::{Charge, Holder};
 use node_base::retry::Retry;
 use node_peer::rpc::log_requests::queues::Deliver;
-use node_peer::rpc::queues::{Attachment, GatewayState, Item};
+use node_peer::rpc::queues::{Attachment, GatewayState, Item, PausedConsumer};
 use node_peer::rpc::requests::ReportConsumers;
 use tokio::time::sleep;
 
 use super::ServedLog;
-use super::deliveries::{Outgoing, Push};
+use super::deliveries::{Outgoing, Push, Receipt};
+use crate::push_memory::charge_found;
 
-/// The byte limit of one push to a gateway. A single larger message is still sent.
-const PUSH_BYTES: usize = 1 << 20;
 /// The delay before resending a push that the gateway rejected, which gives the gateway time to attach again.
 const REATTACH: Duration = Duration::from_millis(500);
 
@@ -27,6 +27,7 @@ pub(super) struct Sent {
     request: Deliver,
     missing: Vec<i64>,
     left: Vec<Outgoing>,
+    _charge: Charge,
 }
 
 /// The result of one attempt to push deliveries to a gateway.
@@ -42,7 +43,7 @@ pub(super) struct Pushed {
 
 pub(super) enum Outcome {
     /// The push is finished: the gateway received it, or the log read failed and nothing was sent.
-    Taken,
+    Taken(Receipt),
     /// The gateway rejected the push and has no consumers of the queue, so the leader can drop the gateway.
     Stale,
     /// The gateway has not confirmed the push. The push may still have arrived, so it must be resent unchanged.
@@ -55,17 +56,20 @@ pub(super) fn item(outgoing: &Outgoing, part: u32) -> Item {
     Item { consumer, offset, failures, redelivered, part }
 }
 
-/// Reads the records of `push`, up to `PUSH_BYTES`, and makes the first attempt to send them to the gateway.
+/// Reads the records of `push`, up to its byte limit, and makes the first attempt to send them to the gateway.
 pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
-    let Push { to, attachment, number, items } = push;
+    let Push { to, attachment, number, items, bytes_max } = push;
+    let mut charge = log.context.push_memory().reserve(Holder::Node(to)).await;
     let mut offsets: Vec<i64> = items.iter().map(|item| item.offset).collect();
     offsets.sort_unstable();
-    let found = match log.context.records().records(&log.local, &offsets, PUSH_BYTES).await {
+    let found = match log.context.records().records(&log.local, &offsets, bytes_max).await {
         Ok(found) => found,
         Err(error) => {
             tracing::debug!(group = log.local.group().0, %error, "failed to read messages for delivery; retrying");
+            drop(charge);
             sleep(Retry::STANDARD.delay()).await;
-            return Pushed { to, attachment, missing: Vec::new(), left: items, outcome: Outcome::Taken };
+            let outcome = Outcome::Taken(Receipt::default());
+            return Pushed { to, attachment, missing: Vec::new(), left: items, outcome };
         }
     };
     let mut batches = Vec::new();
@@ -84,19 +88,30 @@ pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
         }
     }
     log.local.traffic().note_fetched(&batches, sent.len());
+    charge_found(&mut charge, &batches);
     let missing = found.missing;
-    let request = Deliver { log: log.local.group(), attachment, push: number, items: sent, batches };
-    again(log, Sent { to, request, missing, left }).await
+    let request = Deliver { log: log.local.group(), attachment, push: number, items: sent, may_decline: true, batches };
+    again(log, Sent { to, request, missing, left, _charge: charge }).await
 }
 
 /// Makes one attempt to send a prepared push. Sleeps before returning `Outcome::Lost`, so the caller can retry at once.
-pub(super) async fn again(log: Arc<ServedLog>, sent: Sent) -> Pushed {
+pub(super) async fn again(log: Arc<ServedLog>, mut sent: Sent) -> Pushed {
     let Deliver { log: group, attachment, .. } = sent.request;
     let to = sent.to;
     let peers = &log.context.peers;
     let answer = peers.start_request(to, sent.request.clone()).await;
     let outcome = match answer {
-        Ok(Ok(())) => Outcome::Taken,
+        Ok(Ok(paused)) => {
+            let mut unsent = declined(&sent.request.items, &paused);
+            let receipt = Receipt {
+                paused: paused.iter().map(|one| one.consumer).collect(),
+                has_declined: !unsent.is_empty(),
+                was_full: !sent.left.is_empty(),
+            };
+            unsent.append(&mut sent.left);
+            sent.left = unsent;
+            Outcome::Taken(receipt)
+        }
         // Drop only an idle gateway. Any other gateway will soon attach again and may bring settlements, so it keeps
         // its messages until it attaches or dies.
         Ok(_) if peers.start_request(to, ReportConsumers { log: group }).await == Ok(GatewayState::Idle) => {
@@ -109,4 +124,18 @@ pub(super) async fn again(log: Arc<ServedLog>, sent: Sent) -> Pushed {
         }
     };
     Pushed { to, attachment, missing: sent.missing, left: sent.left, outcome }
+}
+
+/// Returns the deliveries of a push that the gateway has not kept, in their order.
+fn declined(items: &[Item], paused: &[PausedConsumer]) -> Vec<Outgoing> {
+    let mut accepted: BTreeMap<u64, u32> = paused.iter().map(|one| (one.consumer, one.accepted)).collect();
+    let mut declined = Vec::new();
+    for &Item { consumer, offset, failures, redelivered, .. } in items {
+        match accepted.get_mut(&consumer) {
+            Some(0) => declined.push(Outgoing { consumer, offset, failures, redelivered }),
+            Some(count) => *count -= 1,
+            None => {}
+        }
+    }
+    declined
 }

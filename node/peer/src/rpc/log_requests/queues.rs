@@ -6,8 +6,8 @@ use model::GroupId;
 use super::declare_log_requests;
 use crate::call::encoding::payloads;
 use crate::rpc::queues::{
-    Appended, Attachment, ConsumerState, ConsumersSynced, DeadLetter, Got, Item, PeekedMessages, PublishSequence,
-    PublishedMessage, QueueCounts, SeekTo, Settled,
+    Appended, Attachment, ConsumerState, ConsumersSynced, DeadLetter, Got, Item, PausedConsumer, PeekedMessages,
+    PublishSequence, PublishedMessage, QueueCounts, SeekTo, Settled,
 };
 
 declare_log_requests! {
@@ -36,8 +36,16 @@ declare_log_requests! {
         -> ConsumersSynced, Safe;
     /// From the leader: pushes messages to the attachment's consumers, in the order of delivery. `push` counts from 1
     /// in each attachment, so that the gateway can ignore a repeated push.
-    Deliver { log: GroupId, attachment: Attachment, push: u64, items: Vec<Item>, #[serde(skip)] batches: Vec<Bytes> }
-        as WithPayload -> (), Safe;
+    Deliver {
+        log: GroupId,
+        attachment: Attachment,
+        push: u64,
+        items: Vec<Item>,
+        /// Whether the leader takes back what the gateway has no memory for. A leader with format 20 cannot.
+        may_decline: bool,
+        #[serde(skip)]
+        batches: Vec<Bytes>,
+    } as WithPayload -> Vec<PausedConsumer>, Safe;
     /// Acknowledges, requeues or rejects deliveries. The leader responds after the commit.
     Settle { log: GroupId, settled: Vec<Settled> } -> (), Safe;
     /// Fetches one message if any is ready (`basic.get`). A repeat for the same `consumer` gets the same message.

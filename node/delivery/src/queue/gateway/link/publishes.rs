@@ -199,7 +199,7 @@ mod tests {
             unconfirmed,
             allows_duplicate: unconfirmed,
         };
-        (QueuedPublish { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, outcome)
+        (QueuedPublish::new(message, responder), outcome)
     }
 
     const LEADS_ON: Duration = Duration::from_secs(1);

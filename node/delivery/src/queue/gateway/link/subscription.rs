@@ -1,6 +1,5 @@
 //! The handle through which a protocol controls one consumer, and the task that forwards the link's events to that
-//! consumer. The backlog of events is bounded, because a consumer with more than `UNREAD_MAX` unread bytes is paused.
-use std::sync::atomic::{AtomicUsize, Ordering};
+//! consumer. The backlog of events is bounded, because a consumer without memory is paused (`consumer_memory.rs`).
 use std::sync::{Arc, Weak};
 
 use futures::future::{BoxFuture, ready};
@@ -9,7 +8,7 @@ use model::cursor::ackset::Verdict;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Link;
-use crate::queue::gateway::holder::UNREAD_MAX;
+use crate::consumer_memory::ConsumerMemory;
 use crate::types::{AnswerDelay, Credit, Events, MessagesLost, QueueEvent};
 
 /// The handle of a queue consumer or a stream subscription. Dropping the handle of a queue consumer requeues its
@@ -22,7 +21,7 @@ enum Source {
     /// A queue consumer, with its number on the link.
     Consumer(Arc<Link>, u64),
     /// A stream subscription. The leader does not track it, and it holds no messages that could be lost or requeued.
-    Stream(Arc<Queue>, watch::Sender<Credit>),
+    Stream(Arc<Queue>, watch::Sender<Credit>, Arc<ConsumerMemory>),
 }
 
 impl Subscription {
@@ -30,8 +29,8 @@ impl Subscription {
         Self(Source::Consumer(link, consumer))
     }
 
-    pub(crate) fn of_stream(stream: Arc<Queue>, credit: watch::Sender<Credit>) -> Self {
-        Self(Source::Stream(stream, credit))
+    pub(crate) fn of_stream(stream: Arc<Queue>, credit: watch::Sender<Credit>, memory: Arc<ConsumerMemory>) -> Self {
+        Self(Source::Stream(stream, credit, memory))
     }
 
     /// Returns the number that identifies the consumer among this node's consumers of the queue, or 0 for a stream
@@ -48,7 +47,10 @@ impl Subscription {
     pub fn settle(&self, offset: i64, verdict: Verdict) {
         match &self.0 {
             Source::Consumer(link, consumer) => link.settle(*consumer, offset, verdict),
-            Source::Stream(_, credit) => credit.send_modify(|credit| credit.settled += 1),
+            Source::Stream(_, credit, memory) => {
+                memory.note_settlement();
+                credit.send_modify(|credit| credit.settled += 1);
+            }
         }
     }
 
@@ -67,7 +69,7 @@ impl Subscription {
     pub fn set_credit(&self, limit: u32) {
         match &self.0 {
             Source::Consumer(link, consumer) => link.set_credit(*consumer, limit),
-            Source::Stream(_, credit) => credit.send_modify(|credit| credit.limit = limit),
+            Source::Stream(_, credit, _) => credit.send_modify(|credit| credit.limit = limit),
         }
     }
 
@@ -100,7 +102,7 @@ impl Subscription {
     pub fn queue(&self) -> &Arc<Queue> {
         match &self.0 {
             Source::Consumer(link, _) => link.queue(),
-            Source::Stream(stream, _) => stream,
+            Source::Stream(stream, ..) => stream,
         }
     }
 
@@ -109,7 +111,7 @@ impl Subscription {
     pub fn retire(&self) {
         match &self.0 {
             Source::Consumer(link, consumer) => link.retire(*consumer),
-            Source::Stream(_, credit) => credit.send_modify(|credit| credit.is_retired = true),
+            Source::Stream(_, credit, _) => credit.send_modify(|credit| credit.is_retired = true),
         }
     }
 }
@@ -123,26 +125,35 @@ impl Drop for Subscription {
 }
 
 /// Forwards one consumer's events from the link to its connection, so that a slow connection never blocks the link.
-/// Resumes a paused consumer once its `unread` bytes have fallen to `UNREAD_MAX`.
+/// Also resumes the consumer after each pause, once it has memory again.
 pub(super) async fn pump(
     mut waiting: mpsc::UnboundedReceiver<QueueEvent>,
     events: Events,
-    unread: Arc<AtomicUsize>,
+    memory: Option<Arc<ConsumerMemory>>,
     link: Weak<Link>,
     consumer: u64,
 ) {
-    while let Some(event) = waiting.recv().await {
-        let bytes = match &event {
-            QueueEvent::Delivered(messages) => messages.iter().map(|message| message.record.len()).sum(),
-            QueueEvent::Cancelled(_) => 0,
-        };
-        if events.send(event).await.is_err() {
-            return;
+    let forward = async {
+        while let Some(event) = waiting.recv().await {
+            if events.send(event).await.is_err() {
+                return;
+            }
         }
-        let before = unread.fetch_sub(bytes, Ordering::AcqRel);
-        if before > UNREAD_MAX && before - bytes <= UNREAD_MAX {
-            let Some(link) = link.upgrade() else { return };
-            link.resume(consumer);
+    };
+    let Some(memory) = memory else { return forward.await };
+
+    let resume = async {
+        loop {
+            memory.until_paused().await;
+            memory.catch_up().await;
+            if let Some(link) = link.upgrade() {
+                link.resume(consumer);
+            }
         }
+    };
+    tokio::select! {
+        biased;
+        () = forward => {}
+        () = resume => {}
     }
 }

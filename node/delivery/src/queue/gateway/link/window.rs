@@ -116,7 +116,7 @@ mod tests {
             let batch = Bytes::from(vec![0; bytes]);
             let message =
                 Message { batch, options: PublishOptions::default(), unconfirmed: false, allows_duplicate: false };
-            QueuedPublish { message, id: None, since: now, responder: oneshot::channel().0, doubt: None, floor: None }
+            QueuedPublish::new(message, oneshot::channel().0)
         };
         let messages = (0..count).map(queued).collect();
         let sequence = Some(window.next_sequence());

@@ -10,6 +10,7 @@ use model::planted::{self, Bug};
 use node_cluster::Pace;
 use node_peer::rpc::queues::{Attachment, ConsumerState, Rank};
 
+use super::pushes::PUSH_BYTES_FIRST;
 use super::{Consumer, Deliveries, Gateway, Phase, StaleAttachment};
 use crate::queue::leader::ConsumerSync;
 use crate::types::CREDIT_MAX;
@@ -34,6 +35,9 @@ impl Deliveries {
         if self.attachment(from) != Some(attachment) {
             self.leave(from);
             self.open(from, attachment);
+        }
+        if let Some(gateway) = self.gateways.get_mut(&from) {
+            gateway.has_synced = true;
         }
 
         // Remove consumers before adding any, because a departed exclusive consumer would block the new ones.
@@ -99,6 +103,8 @@ impl Deliveries {
             withheld: BTreeMap::new(),
             pushing: false,
             pushes: 0,
+            push_bytes: PUSH_BYTES_FIRST,
+            has_synced: false,
             boot: None,
             silent_checks: 0,
         };

@@ -1,0 +1,282 @@
+//! Charges the deliveries of one consumer to the node's budget, and decides when the consumer must pause (ADR 083).
+//!
+//! A consumer reads ahead into its part of `Share::Responses`, toward which the unsent bytes of its connection count
+//! too. It is *behind* above half of that part, and then pauses. Messages that do not fit are *declined*: they stay in
+//! their log. A consumer that is not behind may take one message of any size, as soon as the share has room for it.
+//!
+//! A frozen client looks healthy until the kernel's buffers are full. The last of the share is therefore kept for
+//! *responsive* consumers: those that are new, or have settled a message since their last delivery.
+use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+
+use bytes::Bytes;
+use node_base::memory::{Account, Charge};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use crate::types::{ConsumerAccounts, Delivered};
+
+/// What a waiting message costs beside its batch.
+const MESSAGE_BYTES: usize = 128;
+/// How long memory stays reserved for a declined message, plus a second for each MiB. The message may never come again.
+const RESERVATION_TIMEOUT: Duration = Duration::from_millis(500);
+
+pub(crate) struct ConsumerMemory {
+    accounts: ConsumerAccounts,
+    is_responsive: AtomicBool,
+    responded: Notify,
+    paused: Notify,
+    /// The size of the first declined message, or 0.
+    declined_bytes: AtomicUsize,
+    /// The memory for that message's next delivery.
+    reserved: Mutex<Option<Charge>>,
+}
+
+/// Where the messages of one delivery come from.
+#[derive(Clone, Copy)]
+pub(crate) struct Offer {
+    /// Whether the sender can deliver a declined message later.
+    pub(crate) may_decline: bool,
+    /// Whether the messages can share an allocation with those of other consumers.
+    pub(crate) is_shared: bool,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Admission {
+    /// The offset of the first declined message.
+    pub(crate) declined_from: Option<i64>,
+    /// Whether the consumer must get nothing more until [`ConsumerMemory::catch_up`] returns.
+    pub(crate) must_pause: bool,
+}
+
+/// A batch that releases a charge when its last reference is dropped.
+struct ChargedBatch {
+    batch: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for ChargedBatch {
+    fn as_ref(&self) -> &[u8] {
+        &self.batch
+    }
+}
+
+impl ConsumerMemory {
+    pub(crate) fn new(accounts: ConsumerAccounts) -> Self {
+        Self {
+            accounts,
+            is_responsive: AtomicBool::new(true),
+            responded: Notify::new(),
+            paused: Notify::new(),
+            declined_bytes: AtomicUsize::new(0),
+            reserved: Mutex::default(),
+        }
+    }
+
+    /// Charges the first of `messages` that fit, and removes the others. The charge ends when the protocol drops the
+    /// last of the remaining messages.
+    pub(crate) fn admit(&self, messages: &mut Vec<Delivered>, offer: Offer) -> Admission {
+        let reserved = self.reserved.lock().take();
+        let Some(first_bytes) = messages.first().map(size) else { return Admission::default() };
+        let reserved = reserved.filter(|charge| charge.bytes() >= first_bytes);
+
+        let ConsumerAccounts { waiting, output, .. } = &self.accounts;
+        let part = waiting.part();
+        let backlog = waiting.held().saturating_sub(reserved.as_ref().map_or(0, Charge::bytes));
+        let held = backlog + output.as_ref().map_or(0, Account::held);
+        let room = if offer.may_decline { part.saturating_sub(held) } else { usize::MAX };
+
+        let (count, charge) = match fitting(messages, room) {
+            (0, _) if reserved.is_some() => (1, reserved),
+            (0, _) if held <= part / 2 => (1, waiting.try_take_lasting(first_bytes, self.is_responsive.load(Relaxed))),
+            (0, _) => (0, None),
+            (count, bytes) => (count, Some(waiting.charge(bytes))),
+        };
+        let declined = messages.split_off(if charge.is_some() { count } else { 0 });
+        if let Some(first) = declined.first() {
+            self.declined_bytes.store(size(first), Relaxed);
+        }
+
+        let charged = charge.as_ref().map_or(0, Charge::bytes);
+        if let Some(charge) = charge {
+            self.is_responsive.store(false, Relaxed);
+            // A message that has to wait must not keep the rest of its push or page in memory.
+            attach(messages, charge, !declined.is_empty() || (offer.is_shared && backlog > 0));
+        }
+        let declined_from = declined.first().map(|message| message.offset);
+        Admission { declined_from, must_pause: declined_from.is_some() || held + charged > part / 2 }
+    }
+
+    pub(crate) fn note_settlement(&self) {
+        if self.accounts.acknowledges && !self.is_responsive.swap(true, Relaxed) {
+            self.responded.notify_waiters();
+        }
+    }
+
+    /// Ends the wait in [`Self::until_paused`].
+    pub(crate) fn note_pause(&self) {
+        self.paused.notify_one();
+    }
+
+    /// Waits for the next pause. Meanwhile, gives up a reservation that no message uses in time.
+    pub(crate) async fn until_paused(&self) {
+        let reserved_bytes = self.reserved.lock().as_ref().map(Charge::bytes);
+        if let Some(bytes) = reserved_bytes {
+            let limit = RESERVATION_TIMEOUT + Duration::from_secs((bytes >> 20) as u64);
+            if timeout(limit, self.paused.notified()).await.is_ok() {
+                return;
+            }
+            self.cancel_reservation();
+        }
+        self.paused.notified().await;
+    }
+
+    pub(crate) fn cancel_reservation(&self) {
+        *self.reserved.lock() = None;
+    }
+
+    /// Waits until the client has read most of its messages, and then reserves memory for the first declined one.
+    pub(crate) async fn catch_up(&self) {
+        self.cancel_reservation();
+        let ConsumerAccounts { waiting, output, .. } = &self.accounts;
+        let part = waiting.part();
+        waiting.until_at_most(part / 8).await;
+        if let Some(output) = output {
+            output.until_at_most(part / 3).await;
+        }
+
+        let bytes = self.declined_bytes.swap(0, Relaxed);
+        if bytes == 0 {
+            return;
+        }
+        let charge = loop {
+            let responded = self.responded.notified();
+            let is_responsive = self.is_responsive.load(Relaxed);
+            tokio::select! {
+                biased;
+                charge = waiting.take_lasting(bytes, is_responsive) => break charge,
+                () = responded, if !is_responsive => {}
+            }
+        };
+        *self.reserved.lock() = Some(charge);
+    }
+}
+
+impl fmt::Debug for ConsumerMemory {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "ConsumerMemory({} bytes)", self.accounts.waiting.held())
+    }
+}
+
+fn size(message: &Delivered) -> usize {
+    message.record.len() + MESSAGE_BYTES
+}
+
+/// Returns the number and the size of the first messages that fit into `room`.
+fn fitting(messages: &[Delivered], room: usize) -> (usize, usize) {
+    let mut bytes = 0;
+    for (count, message) in messages.iter().enumerate() {
+        if bytes + size(message) > room {
+            return (count, bytes);
+        }
+        bytes += size(message);
+    }
+    (messages.len(), bytes)
+}
+
+/// Ties `charge` to the last of `messages`. With `copies`, each message first gets an allocation of its own.
+fn attach(messages: &mut [Delivered], charge: Charge, copies: bool) {
+    if copies {
+        for message in &mut *messages {
+            message.record = Bytes::copy_from_slice(&message.record);
+        }
+    }
+    if let Some(last) = messages.last_mut() {
+        last.record = Bytes::from_owner(ChargedBatch { batch: std::mem::take(&mut last.record), _charge: charge });
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use futures::FutureExt;
+    use node_base::config::Limits;
+    use node_base::memory::{Holder, Memory, Share};
+    use tokio::task::unconstrained;
+
+    use super::*;
+
+    const OFFER: Offer = Offer { may_decline: true, is_shared: false };
+    const BYTES: usize = 200_000;
+
+    pub(crate) fn accounts(memory: &Memory) -> ConsumerAccounts {
+        let waiting = memory.account(Share::Responses, Holder::Connection(1));
+        ConsumerAccounts { output: Some(waiting.sibling()), waiting, acknowledges: true }
+    }
+
+    /// Offers `count` messages, and returns the accepted ones.
+    fn offer(consumer: &ConsumerMemory, count: i64, bytes: usize) -> Vec<Delivered> {
+        let record = Bytes::from(vec![0; bytes]);
+        let message = |offset| Delivered { offset, failures: 0, redelivered: false, record: record.clone() };
+        let mut messages = Vec::from_iter((0..count).map(message));
+        consumer.admit(&mut messages, OFFER);
+        messages
+    }
+
+    fn catches_up(consumer: &ConsumerMemory) -> bool {
+        unconstrained(consumer.catch_up()).now_or_never().is_some()
+    }
+
+    /// Returns the messages of consumers that have received one message before, and then stop reading.
+    fn freeze(memory: &Memory, count: usize) -> Vec<Vec<Delivered>> {
+        let consumers = Vec::from_iter((0..count).map(|_| ConsumerMemory::new(accounts(memory))));
+        for consumer in &consumers {
+            assert_eq!(offer(consumer, 1, 100).len(), 1);
+        }
+        consumers.iter().map(|consumer| offer(consumer, 50, BYTES)).collect()
+    }
+
+    #[tokio::test]
+    async fn frozen_consumers_leave_room_for_one_that_acknowledges() {
+        let memory = Memory::new(&Limits::default());
+        let frozen = freeze(&memory, 1_000);
+        assert!(memory.usage(Share::Responses).used <= 48 << 20);
+
+        let healthy = ConsumerMemory::new(accounts(&memory));
+        assert_eq!(offer(&healthy, 2, BYTES).len(), 1);
+        assert!(!catches_up(&healthy));
+        assert_eq!(offer(&healthy, 1, 100).len(), 1);
+        assert!(offer(&healthy, 1, BYTES).is_empty());
+        healthy.note_settlement();
+        assert!(catches_up(&healthy));
+        assert_eq!(offer(&healthy, 2, BYTES).len(), 1);
+
+        drop(frozen);
+        assert_eq!(memory.usage(Share::Responses).used, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_above_the_share_gets_a_reservation_that_expires() {
+        let memory = Memory::new(&Limits { request_memory_bytes: 1 << 10, ..Limits::default() });
+        let consumer = ConsumerMemory::new(accounts(&memory));
+        assert!(offer(&consumer, 1, BYTES).is_empty() && catches_up(&consumer));
+        assert_eq!(offer(&consumer, 2, BYTES).len(), 1);
+
+        assert!(catches_up(&consumer));
+        assert!(memory.usage(Share::Responses).used > BYTES);
+        assert!(timeout(2 * RESERVATION_TIMEOUT, consumer.until_paused()).await.is_err());
+        assert_eq!(memory.usage(Share::Responses).used, 0);
+    }
+
+    #[tokio::test]
+    async fn a_consumer_waits_for_the_unsent_bytes_of_its_connection() {
+        let accounts = accounts(&Memory::new(&Limits::default()));
+        let unsent = accounts.output.as_ref().unwrap().charge(4 << 20);
+        let consumer = ConsumerMemory::new(accounts);
+        assert!(offer(&consumer, 1, 100).is_empty() && !catches_up(&consumer));
+        drop(unsent);
+        assert!(catches_up(&consumer));
+    }
+}
