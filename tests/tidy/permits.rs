@@ -16,6 +16,7 @@ const UNCHECKED_CRATES: &[&str] = &["storage", "raft", "node/peer"];
 const SHORTCUTS: &[(&str, &str)] = &[
     ("node_base::router", "the local replicas"),
     (".publish_to", "a queue without the checks of Queues::admit"),
+    (".publish_charged", "a queue without the checks of Queues::admit"),
     ("Permit::node", "a service without asking Access::authorize"),
     ("ClusterAdmin::node", "the cluster without asking Access::authorize"),
     ("Caller::owner", "a service with the permissions of the node"),

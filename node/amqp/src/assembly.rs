@@ -1,11 +1,12 @@
-//! Assembles a channel's frames into commands: a method, with header and body if it has content. Bound: a body counts
-//! against the node's request budget from its header on, and has a limited time to arrive. One above `BODY_BYTES_MAX`
-//! is discarded as it arrives. Invariant: no time counts against a client while this node is the slow side.
+//! Assembles a channel's frames into commands: a method, with header and body if it has content. Bound: a body is
+//! charged to the node's budget as it arrives, and has a limited time to do so. One above `BODY_BYTES_MAX` is discarded
+//! as it arrives. Invariant: no time counts against a client while this node is the slow side.
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use node_cluster::listening::{ConnectionBudget, RequestPermit};
+use node_base::memory::{Account, Charge};
+use node_cluster::listening::Intake;
 use node_queues::publication::{BODY_BYTES_MAX, PublishEnvelope};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -17,12 +18,16 @@ use super::failure::{Failure, Result, failure};
 /// A body has this long to arrive, plus its length at `BODY_BYTES_PER_SECOND`.
 const BODY_TIME: Duration = Duration::from_secs(60);
 const BODY_BYTES_PER_SECOND: u64 = 64 << 10;
+/// A message is charged in steps of one large frame, so that a slow upload holds little more than it has sent.
+const STEP_BYTES: usize = 128 << 10;
+/// The least that a message of a transaction is charged, for the state that it needs beside its bytes.
+const MESSAGE_BYTES_MIN: usize = 1 << 10;
 /// Class and method of basic.publish.
 const PUBLISH: (u16, u16) = (basic::CLASS, 40);
 
 /// A connection's part of the budget.
 pub struct Memory {
-    allowance: ConnectionBudget,
+    intake: Intake,
     disks_low: watch::Receiver<bool>,
     /// The bodies that have begun and not ended.
     bodies: usize,
@@ -31,28 +36,39 @@ pub struct Memory {
 }
 
 impl Memory {
-    pub fn new(allowance: ConnectionBudget, disks_low: watch::Receiver<bool>) -> Self {
-        Self { allowance, disks_low, bodies: 0, transacts: false }
+    pub fn new(intake: Intake, disks_low: watch::Receiver<bool>) -> Self {
+        Self { intake, disks_low, bodies: 0, transacts: false }
     }
 
-    /// Waits for room for a message. The connection reads nothing meanwhile, so with an unfinished body or transaction
-    /// it may be waiting for itself: only then, and outside of a disk alarm, is the wait limited.
-    async fn take(&mut self, bytes: usize) -> Result<RequestPermit> {
+    pub fn account(&self) -> &Account {
+        self.intake.account()
+    }
+
+    /// Waits for room for the first step of a message of `bytes`.
+    async fn take(&mut self, bytes: usize) -> Result<Charge> {
         if self.bodies == 0 && !self.transacts {
-            return Ok(self.allowance.frame(bytes).await);
+            let mut held = self.intake.admit(bytes).await;
+            held.shrink_to(STEP_BYTES);
+            return Ok(held);
         }
 
-        let mut room = std::pin::pin!(self.allowance.frame_beyond_part(bytes));
+        // The connection's other charges may end only after this message, so it does not count as reading ahead.
+        let mut held = self.account().charge(0);
+        self.grow(&mut held, bytes.clamp(MESSAGE_BYTES_MIN, STEP_BYTES), true).await?;
+        Ok(held)
+    }
+
+    /// Waits for more room for a message. The connection reads nothing meanwhile, so with another unfinished body or a
+    /// transaction it may be waiting for itself: only then, and outside of a disk alarm, is the wait limited.
+    async fn grow(&mut self, held: &mut Charge, bytes: usize, may_wait_for_itself: bool) -> Result<()> {
+        let mut room = std::pin::pin!(held.grow(bytes));
         loop {
             let was_low = *self.disks_low.borrow_and_update();
-            if let Ok(held) = timeout(BODY_TIME, &mut room).await {
-                return Ok(held);
+            if timeout(BODY_TIME, &mut room).await.is_ok() {
+                return Ok(());
             }
-            if !was_low && !self.disks_low.has_changed().unwrap_or_default() {
-                return Err(failure!(
-                    ResourceError,
-                    "timed out after {BODY_TIME:?} waiting for memory for a message of {bytes} bytes"
-                ));
+            if may_wait_for_itself && !was_low && !self.disks_low.has_changed().unwrap_or_default() {
+                return Err(failure!(ResourceError, "timed out after {BODY_TIME:?} waiting for memory for a message"));
             }
         }
     }
@@ -70,10 +86,12 @@ pub struct Content {
     pub properties: RawProperties,
     /// The size that the header announced.
     pub body_bytes: u64,
-    /// Empty above `BODY_BYTES_MAX`.
+    /// Empty above `BODY_BYTES_MAX`, and if the message is rejected.
     pub body: Bytes,
+    /// See [`Assembly::reject`].
+    pub is_rejected: bool,
     /// Its share of the budget.
-    pub held: RequestPermit,
+    pub held: Charge,
     /// A time by which the whole message had been read from the socket.
     pub received: Instant,
 }
@@ -84,6 +102,8 @@ pub enum Assembly {
     #[default]
     Idle,
     Method(Method),
+    /// A publish whose body will be discarded.
+    Rejected(Method),
     /// Method, header and a part of the body.
     Body(Box<Body>),
 }
@@ -92,7 +112,8 @@ pub enum Assembly {
 pub struct Body {
     method: Method,
     header: ContentHeader,
-    held: RequestPermit,
+    is_rejected: bool,
+    held: Charge,
     /// The body, if it came in one frame.
     whole: Bytes,
     /// The body of several frames, copied: separate parts would take more memory than their length.
@@ -113,8 +134,14 @@ impl Assembly {
                 let method = Method::decode(frame.payload).map_err(|error| Failure::wire(&error).of(id))?;
                 Self::Method(method)
             }
-            (Self::Method(method), Kind::Header) => Self::begin(method, frame.payload, memory).await?,
+            (Self::Method(method), Kind::Header) => Self::begin(method, frame.payload, false, memory).await?,
+            (Self::Rejected(method), Kind::Header) => Self::begin(method, frame.payload, true, memory).await?,
             (Self::Body(mut body), Kind::Body) => {
+                let missing = body.missing_bytes(frame.payload.len());
+                if missing > 0 {
+                    let may_wait_for_itself = memory.bodies > 1 || memory.transacts;
+                    Box::pin(memory.grow(&mut body.held, missing, may_wait_for_itself)).await?;
+                }
                 body.push(frame.payload)?;
                 Self::Body(body)
             }
@@ -135,16 +162,16 @@ impl Assembly {
         Ok(command)
     }
 
-    async fn begin(method: Method, payload: Bytes, memory: &mut Memory) -> Result<Self> {
+    async fn begin(method: Method, payload: Bytes, is_rejected: bool, memory: &mut Memory) -> Result<Self> {
         let header = ContentHeader::decode(payload).map_err(|error| Failure::wire(&error).of(method.id()))?;
-        let kept_bytes = if header.body_bytes > BODY_BYTES_MAX { 0 } else { header.body_bytes as usize };
+        let kept_bytes = if is_rejected || header.body_bytes > BODY_BYTES_MAX { 0 } else { header.body_bytes as usize };
         let held = memory.take(kept_bytes + header.properties.as_bytes().len()).await?;
         memory.bodies += 1;
 
         let time_left = BODY_TIME + Duration::from_secs(header.body_bytes / BODY_BYTES_PER_SECOND);
         let whole = Bytes::new();
         let joined = BytesMut::new();
-        Ok(Self::Body(Box::new(Body { method, header, held, whole, joined, came_bytes: 0, time_left })))
+        Ok(Self::Body(Box::new(Body { method, header, is_rejected, held, whole, joined, came_bytes: 0, time_left })))
     }
 
     /// The envelope of the publish that the content header `frame` continues, if both are valid.
@@ -155,6 +182,14 @@ impl Assembly {
             routing_key: publish.routing_key.clone(),
             properties: ContentHeader::decode(frame.payload.clone()).ok()?.properties,
         })
+    }
+
+    /// Makes the channel nack the publish whose content header comes next, so that its body takes no memory.
+    pub fn reject(&mut self) {
+        *self = match std::mem::take(self) {
+            Self::Method(method) => Self::Rejected(method),
+            other => other,
+        };
     }
 
     /// Counts a time in which the connection was reading. Returns whether the rest of a body should have come before.
@@ -174,7 +209,30 @@ impl Assembly {
     }
 }
 
+/// The size of the message that a content header announces, without decoding the properties. 0 for an invalid header.
+pub fn announced_bytes(header: &Frame) -> usize {
+    // The size of the body follows the class and the weight (AMQP 0-9-1, 4.2.6.1).
+    let Some(size) = header.payload.get(4..).and_then(<[u8]>::first_chunk::<8>) else { return 0 };
+    u64::from_be_bytes(*size).min(BODY_BYTES_MAX) as usize + header.payload.len()
+}
+
 impl Body {
+    fn is_kept(&self) -> bool {
+        !self.is_rejected && self.header.body_bytes <= BODY_BYTES_MAX
+    }
+
+    /// By how much the charge must grow before a part of `part_bytes` is kept.
+    fn missing_bytes(&self, part_bytes: usize) -> usize {
+        let properties_bytes = self.header.properties.as_bytes().len();
+        let held = self.held.bytes();
+        let needed = properties_bytes + self.joined.len() + part_bytes;
+        if !self.is_kept() || needed <= held {
+            return 0;
+        }
+        let whole = properties_bytes + self.header.body_bytes as usize;
+        needed.max(held + STEP_BYTES).min(whole).saturating_sub(held)
+    }
+
     fn push(&mut self, part: Bytes) -> Result<()> {
         self.came_bytes += part.len() as u64;
         let announced = self.header.body_bytes;
@@ -185,7 +243,7 @@ impl Body {
                 self.came_bytes
             ));
         }
-        if announced > BODY_BYTES_MAX {
+        if !self.is_kept() {
             return Ok(());
         }
         if part.len() as u64 == announced {
@@ -199,16 +257,16 @@ impl Body {
     fn finish(self, received: Instant) -> Command {
         let body = if self.joined.is_empty() { self.whole } else { self.joined.freeze() };
         let ContentHeader { body_bytes, properties } = self.header;
-        Command {
-            method: self.method,
-            content: Some(Content { properties, body_bytes, body, held: self.held, received }),
-        }
+        let content =
+            Content { properties, body_bytes, body, is_rejected: self.is_rejected, held: self.held, received };
+        Command { method: self.method, content: Some(content) }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use node_cluster::listening::Budget;
+    use std::sync::Arc;
+
     use wire::amqp::{Properties, frame};
 
     use super::*;
@@ -217,6 +275,10 @@ mod tests {
 
     fn part(text: &'static str) -> Frame {
         Frame { kind: Kind::Body, channel: 1, payload: text.into() }
+    }
+
+    fn memory(account: Account, disks_low: watch::Receiver<bool>) -> Memory {
+        Memory::new(Intake::new(account, Arc::default()), disks_low)
     }
 
     /// A publish whose body has so many bytes, up to its header.
@@ -235,7 +297,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_is_whole_in_one_part_or_many() {
-        let mut memory = Memory::new(Budget::new(1 << 20).connection(), watch::channel(false).1);
+        let mut memory = memory(crate::test_account(), watch::channel(false).1);
         for parts in [vec!["abc"], vec!["a", "", "bc"]] {
             let mut assembly = begun(3, &mut memory).await.unwrap();
             let mut command = None;
@@ -249,13 +311,31 @@ mod tests {
         assert!(assembly.take(part("abcd"), Instant::now(), &mut memory).await.is_err());
     }
 
+    #[tokio::test]
+    async fn a_body_is_charged_as_it_arrives() {
+        const BODY_BYTES: usize = 1_000_000;
+        let account = crate::test_account();
+        let mut memory = memory(account.clone(), watch::channel(false).1);
+        let mut assembly = begun(BODY_BYTES as u64, &mut memory).await.unwrap();
+        assert_eq!(account.held(), STEP_BYTES);
+
+        for came in (50_000..=BODY_BYTES).step_by(50_000) {
+            let frame = Frame { kind: Kind::Body, channel: 1, payload: vec![0; 50_000].into() };
+            let command = assembly.take(frame, Instant::now(), &mut memory).await.unwrap();
+            assert_eq!(command.is_some(), came == BODY_BYTES);
+            assert!((came..=came + STEP_BYTES).contains(&account.held()));
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_wait_for_room_ends_only_if_the_connection_may_wait_for_itself_and_no_alarm_is_on() {
         const HOUR: Duration = Duration::from_secs(3_600);
-        let budget = Budget::new(2 << 20);
+        let account = crate::test_account();
         let alarm = watch::Sender::new(true);
-        let [mut holder, mut other] = [(); 2].map(|()| Memory::new(budget.connection(), alarm.subscribe()));
+        let [mut holder, mut other] = [(); 2].map(|()| memory(account.sibling(), alarm.subscribe()));
         let mut assembly = begun(1 << 20, &mut holder).await.unwrap();
+        let _overdraft = account.take(account.capacity()).await;
+        let _share = account.charge(account.capacity());
         assert!(timeout(HOUR, begun(1 << 20, &mut holder)).await.is_err());
 
         alarm.send_replace(false);

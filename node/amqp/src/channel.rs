@@ -22,6 +22,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use model::controller::topology::{EntityKind, TopologyError};
 use model::exchange::Args;
+use node_base::memory::Account;
 use node_cluster::{ChannelState, ListedChannel};
 use node_queues::headers::argument;
 use node_queues::{MessagesLost, Subscription, TopologyFailure};
@@ -99,8 +100,15 @@ impl Drop for Channel {
 }
 
 impl Channel {
-    pub fn new(number: u16, session: Arc<Session>, commands: mpsc::Receiver<Command>, listed: ListedChannel) -> Self {
-        let confirms = Confirms::default();
+    /// `requests` is the account to which the connection charges the messages that it reads.
+    pub fn new(
+        number: u16,
+        session: Arc<Session>,
+        commands: mpsc::Receiver<Command>,
+        listed: ListedChannel,
+        requests: Account,
+    ) -> Self {
+        let confirms = Confirms::new(requests);
         let consumers = Consumers::default();
         let unacked = Unacked::default();
         let last_queue = String::new();

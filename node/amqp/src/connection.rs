@@ -13,18 +13,21 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::FusedFuture;
 use model::controller::security::Resource;
+use node_base::memory::Share;
 use node_base::platform::{Stop, Stream};
 use node_cluster::RegisteredConnection;
 use node_cluster::access::{Caller, Read};
+use node_cluster::listening;
+use node_delivery::LEADER_TIMEOUT;
 use tokio::io::ReadHalf;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::{Instant, MissedTickBehavior, timeout};
 use wire::amqp::method::{Method, channel, connection};
 use wire::amqp::{Frame, Kind, ReplyCode};
 
 use super::alarm::Alarm;
-use super::assembly::{Assembly, Command, Memory};
+use super::assembly::{Assembly, Command, Memory, announced_bytes};
 use super::channel::Channel;
 use super::end::{CLIENT_CLOSE_TIMEOUT, CLOSE_TIMEOUT, End, close_handshake, drain_input};
 use super::failure::{self, Failure, failure};
@@ -52,8 +55,8 @@ pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc
     };
 
     let (reader, mut writer) = tokio::io::split(stream);
-    let mut input = Input::new(reader, HANDSHAKE);
-    let output = Arc::new(Output::default());
+    let mut input = Input::new(reader, HANDSHAKE, registered.account(Share::Requests));
+    let output = Arc::new(Output::new(registered.account(Share::Responses)));
     let (end, has_heard) = {
         let mut write = Box::pin(output.write_all(&mut writer));
         let live = Box::pin(async {
@@ -132,6 +135,7 @@ async fn live(
     let _visit = access.visit(&caller);
     let session =
         Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, is_library, enforces_frame_max);
+    let requests = listening::Intake::new(registered.account(Share::Requests), shared.handles.fairness.clone());
     let connection = Connection {
         session: Arc::new(session),
         registered,
@@ -139,7 +143,7 @@ async fn live(
         channels: BTreeMap::new(),
         tasks: JoinSet::new(),
         channel_max,
-        memory: Memory::new(shared.budget.connection(), shared.disks_low.clone()),
+        memory: Memory::new(requests, shared.disks_low.clone()),
     };
 
     let alarm = Alarm::new(output, &shared.disks_low, blocks_notified);
@@ -155,8 +159,20 @@ async fn live(
 struct Slot {
     commands: mpsc::Sender<Command>,
     assembly: Assembly,
-    /// The channel uses confirms or transactions, so its client notices a rejected publish.
-    notices_rejections: bool,
+    confirms: bool,
+    transacts: bool,
+    /// Since when the channel's publishes have been held up without a break.
+    held_up_since: Option<Instant>,
+}
+
+impl Slot {
+    fn new(commands: mpsc::Sender<Command>) -> Self {
+        Self { commands, assembly: Assembly::default(), confirms: false, transacts: false, held_up_since: None }
+    }
+
+    fn notices_rejections(&self) -> bool {
+        self.confirms || self.transacts
+    }
 }
 
 struct Connection<'a> {
@@ -244,6 +260,9 @@ impl Connection<'_> {
                         if frame.kind == Kind::Header && self.session.handles().disk_quotas().is_any_reached() {
                             Box::pin(self.wait_for_disk_quota(&frame, &mut intake, alarm)).await;
                         }
+                        if frame.kind == Kind::Header && self.may_be_held_up(&frame) {
+                            Box::pin(self.wait_for_queues(&frame, &mut intake)).await;
+                        }
                         self.take(frame).await
                     }
                     Err(error) => Err(error.into()),
@@ -258,7 +277,7 @@ impl Connection<'_> {
     /// Blocks this connection at the content header of a publish without confirms, while a disk quota of the message's
     /// queues is reached. The message has taken no memory from the node's budget yet, so no other client waits for it.
     async fn wait_for_disk_quota(&mut self, header: &Frame, intake: &mut Intake, alarm: &Alarm<'_>) {
-        let slot = self.channels.get(&header.channel).filter(|slot| !slot.notices_rejections);
+        let slot = self.channels.get(&header.channel).filter(|slot| !slot.notices_rejections());
         let Some(envelope) = slot.and_then(|slot| slot.assembly.envelope(header)) else { return };
         let session = &self.session;
         let check = || envelope.check_disk_quotas(&session.handles().queues, &session.caller, &session.vhost);
@@ -267,6 +286,44 @@ impl Connection<'_> {
         alarm.set_quota(Some(reached), &self.registered);
         intake.block(self.input, session, &|| check().is_err()).await;
         alarm.set_quota(None, &self.registered);
+    }
+
+    /// Whether [`Self::wait_for_queues`] must check the content header. Routes no message.
+    fn may_be_held_up(&self, header: &Frame) -> bool {
+        self.session.handles().queues.delivery().queues().has_offline_waits()
+            || self.channels.get(&header.channel).is_some_and(|slot| slot.held_up_since.is_some())
+            || self.memory.account().room() < announced_bytes(header)
+    }
+
+    /// Blocks this connection at the content header of a publish that could only wait in memory that other clients
+    /// need: one for an offline queue without room, or one that a disk alarm stops. With confirms, such publishes are
+    /// nacked once they have been held up for `LEADER_TIMEOUT`. A transaction's messages wait for the commit anyway.
+    async fn wait_for_queues(&mut self, header: &Frame, intake: &mut Intake) {
+        let Some(slot) = self.channels.get_mut(&header.channel).filter(|slot| !slot.transacts) else { return };
+        let Some(envelope) = slot.assembly.envelope(header) else { return };
+        let session = &self.session;
+        let queues = &session.handles().queues;
+        let account = self.memory.account();
+        let bytes = announced_bytes(header);
+        let confirms = slot.confirms;
+        let is_held_up = || {
+            let has_room = account.room() >= bytes;
+            if !confirms && !has_room && *session.shared.disks_low.borrow() {
+                return true;
+            }
+            let targets = envelope.targets(queues, &session.caller, &session.vhost);
+            targets.iter().any(|queue| queues.delivery().queues().holds_up(queue, bytes, has_room))
+        };
+
+        if is_held_up() {
+            let since = *slot.held_up_since.get_or_insert_with(Instant::now);
+            let is_late = || confirms && since.elapsed() >= LEADER_TIMEOUT;
+            intake.block(self.input, session, &|| !is_late() && is_held_up()).await;
+            if is_late() && is_held_up() {
+                return slot.assembly.reject();
+            }
+        }
+        slot.held_up_since = None;
     }
 
     fn check_deadlines(&mut self) -> Result<(), End> {
@@ -289,8 +346,9 @@ impl Connection<'_> {
         let Some(slot) = self.channels.get_mut(&number) else { return self.open(frame) };
         let received = self.input.received();
         let Some(command) = slot.assembly.take(frame, received, &mut self.memory).await? else { return Ok(()) };
-        self.memory.transacts |= matches!(command.method, Method::Tx(_));
-        slot.notices_rejections |= matches!(command.method, Method::Confirm(_) | Method::Tx(_));
+        slot.confirms |= matches!(command.method, Method::Confirm(_));
+        slot.transacts |= matches!(command.method, Method::Tx(_));
+        self.memory.transacts |= slot.transacts;
         let is_last = match &command.method {
             Method::Channel(channel::Method::Open(_)) => {
                 return Err(failure!(ChannelError, "second 'channel.open' seen").of(command.method.id()).into());
@@ -330,8 +388,9 @@ impl Connection<'_> {
         if let Entry::Vacant(entry) = self.channels.entry(number) {
             let listed = self.registered.list_channel(&self.session.caller, number);
             let listed = listed.map_err(|reached| failure!(NotAllowed, "{reached}").of(id))?;
-            entry.insert(Slot { commands, assembly: Assembly::default(), notices_rejections: false });
-            self.tasks.spawn(Channel::new(number, self.session.clone(), inbox, listed).run());
+            entry.insert(Slot::new(commands));
+            let requests = self.memory.account().clone();
+            self.tasks.spawn(Channel::new(number, self.session.clone(), inbox, listed, requests).run());
         }
         Ok(())
     }

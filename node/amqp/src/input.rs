@@ -1,9 +1,11 @@
 //! Reads a client's frames. Bound: one frame and one read ahead; a frame's size is checked at its header. Invariant:
-//! `frame` is cancel safe, and keeps both the buffered bytes and the heartbeat deadline.
+//! `frame` is cancel safe, and keeps both the buffered bytes and the heartbeat deadline. A busy connection reads in
+//! larger steps, which are charged to the node's budget, and only while that has plenty of room.
 
 use std::time::Duration;
 
 use bytes::BytesMut;
+use node_base::memory::{Account, Charge};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wire::amqp::{Frame, frame};
@@ -12,6 +14,10 @@ use wire::amqp::{Frame, frame};
 const IDLE_BYTES: usize = 4 << 10;
 /// The read size of a busy connection.
 const BUSY_BYTES: usize = 64 << 10;
+/// A connection stays busy for this long after its last large read. It is below the shortest limit of silence.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
+/// A connection becomes busy only if its part of the budget is at least this fraction of the share.
+const BUSY_PARTS: usize = 64;
 
 /// Why no frame comes.
 #[derive(Debug, thiserror::Error)]
@@ -39,15 +45,23 @@ pub struct Input<R> {
     silence_max: Duration,
     /// When the client last showed a sign of life.
     heard: Instant,
+    account: Account,
+    busy: Option<Busy>,
+}
+
+/// The permission to read `BUSY_BYTES` ahead.
+struct Busy {
+    _charge: Charge,
+    until: Instant,
 }
 
 impl<R: AsyncRead + Unpin> Input<R> {
-    /// With the limits that hold until the connection is tuned.
-    pub fn new(stream: R, silence_max: Duration) -> Self {
+    /// With the limits that hold until the connection is tuned. `account` must have no other use.
+    pub fn new(stream: R, silence_max: Duration, account: Account) -> Self {
         let frame_bytes_max = frame::UNTUNED_FRAME_BYTES;
         let buffer = BytesMut::new();
         let heard = Instant::now();
-        Self { stream, buffer, read_bytes: IDLE_BYTES, frame_bytes_max, silence_max, heard }
+        Self { stream, buffer, read_bytes: IDLE_BYTES, frame_bytes_max, silence_max, heard, account, busy: None }
     }
 
     /// Applies the negotiated frame size and heartbeat.
@@ -85,7 +99,7 @@ impl<R: AsyncRead + Unpin> Input<R> {
 
     /// Whether [`Self::end`] reads no further.
     pub fn is_full(&self) -> bool {
-        self.buffer.len() >= BUSY_BYTES
+        self.buffer.len() >= if self.busy.is_some() { BUSY_BYTES } else { IDLE_BYTES }
     }
 
     /// Waits for the end of the connection, and reads no more than a little ahead. Cancel safe.
@@ -114,32 +128,76 @@ impl<R: AsyncRead + Unpin> Input<R> {
     }
 
     async fn fill(&mut self) -> Result<(), Error> {
+        let count = self.read().await?;
+        self.heard = Instant::now();
+        if count == 0 {
+            return Err(Error::Ended);
+        }
+
+        if self.buffer.len() >= IDLE_BYTES {
+            self.stay_busy();
+        }
+        self.read_bytes = if count >= self.read_bytes && self.busy.is_some() { BUSY_BYTES } else { IDLE_BYTES };
+        Ok(())
+    }
+
+    async fn read(&mut self) -> Result<usize, Error> {
+        if let Some(Busy { until, .. }) = self.busy
+            && self.buffer.len() < IDLE_BYTES
+        {
+            self.buffer.reserve(self.read_bytes);
+            if let Ok(read) = timeout_at(until, self.stream.read_buf(&mut self.buffer)).await {
+                return Ok(read?);
+            }
+            self.buffer = BytesMut::from(&self.buffer[..]);
+            self.read_bytes = IDLE_BYTES;
+            self.busy = None;
+        }
+
         self.buffer.reserve(self.read_bytes);
         let reading = self.stream.read_buf(&mut self.buffer);
         // Available bytes are read even after the deadline. Without heartbeats there is no deadline.
-        let read = match self.heard.checked_add(self.silence_max) {
+        Ok(match self.heard.checked_add(self.silence_max) {
             Some(end) => timeout_at(end, reading).await.map_err(|_elapsed| Error::Silent(self.silence_max))??,
             None => reading.await?,
-        };
-        self.heard = Instant::now();
-        match read {
-            0 => Err(Error::Ended),
-            count => {
-                self.read_bytes = if count >= self.read_bytes { BUSY_BYTES } else { IDLE_BYTES };
-                Ok(())
-            }
+        })
+    }
+
+    fn stay_busy(&mut self) {
+        let until = self.heard + BUSY_TIMEOUT;
+        if let Some(busy) = &mut self.busy {
+            busy.until = until;
+        } else if self.account.part() >= BUSY_BYTES.max(self.account.capacity() / BUSY_PARTS) {
+            self.busy = Some(Busy { _charge: self.account.charge(BUSY_BYTES), until });
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_pays_for_its_large_buffer_until_it_is_idle() {
+        let (mut client, reader) = tokio::io::duplex(BUSY_BYTES);
+        let account = crate::test_account();
+        let mut input = Input::new(reader, Duration::MAX, account.clone());
+        let mut bytes = BytesMut::new();
+        frame::put_body(&mut bytes, 1, &[7; 4_000], frame::FRAME_MIN_BYTES);
+        client.write_all(&bytes.repeat(2)).await.expect("the frames fit");
+
+        assert!(input.frame().await.is_ok() && input.frame().await.is_ok());
+        assert_eq!(account.held(), BUSY_BYTES);
+        assert!(tokio::time::timeout(2 * BUSY_TIMEOUT, input.frame()).await.is_err());
+        assert_eq!(account.held(), 0);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_idle_timeout_keeps_running_across_cancelled_reads() {
         let (_client, reader) = tokio::io::duplex(64);
-        let (mut input, begun) = (Input::new(reader, Duration::from_secs(25)), Instant::now());
+        let (mut input, begun) = (Input::new(reader, Duration::from_secs(25), crate::test_account()), Instant::now());
         let ended = loop {
             // Cancel the read now and then, as a connection with other work does.
             if let Ok(ended) = tokio::time::timeout(Duration::from_secs(10), input.frame()).await {

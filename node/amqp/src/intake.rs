@@ -19,6 +19,8 @@ use super::session::Session;
 const GET: (u16, u16) = (basic::CLASS, 70);
 /// How often a wait looks for its client; below the shortest limit of silence. A longer debt pauses the consumers.
 const WAIT_STEP: Duration = Duration::from_secs(1);
+/// How often a blocked connection checks whether it may continue. A failover ends within about a second.
+const BLOCK_STEP: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub struct Intake {
@@ -92,13 +94,15 @@ impl Intake {
         is_blocked: &(dyn Fn() -> bool + Sync),
     ) {
         let began = Instant::now();
+        let mut probe_at = began;
         while is_blocked() {
             session.acknowledgers.set_delay(AnswerDelay::Long);
-            if input.is_full() {
+            if input.is_full() && Instant::now() >= probe_at {
+                probe_at = Instant::now() + WAIT_STEP;
                 input.lives();
                 session.output.buffer.probe(began.elapsed(), frame::put_heartbeat);
             }
-            if timeout_at(Instant::now() + WAIT_STEP, input.end()).await.is_ok() {
+            if timeout_at(Instant::now() + BLOCK_STEP, input.end()).await.is_ok() {
                 break;
             }
         }
@@ -157,8 +161,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_reads_nothing_lives_for_as_long_as_it_beats() {
         let (mut client, reader) = tokio::io::duplex(64);
-        let mut input = Input::new(reader, SILENCE_MAX);
-        let output = Output::default();
+        let mut input = Input::new(reader, SILENCE_MAX, crate::test_account());
+        let output = Output::new(crate::test_account());
         let begun = Instant::now();
         output.put_raw(&vec![0; 16 << 20]);
         let beats = async {

@@ -10,16 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::controller::topology::Queue;
+use node_base::memory::{Account, Holder, Share};
 use node_base::metrics::{ListenerLabel, Metrics};
 use node_base::platform::{Listener, Stop};
 use node_base::retry::Retry;
 use node_base::tasks::Task;
 use node_cluster::access::Access;
-use node_cluster::listening::{Budget, ClientListener};
+use node_cluster::listening::ClientListener;
 use node_cluster::{Base, Cluster};
 use node_queues::Queues;
 use node_services::ListenerContext;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 mod alarm;
 mod assembly;
@@ -39,9 +40,6 @@ const LISTENER: ListenerLabel = ListenerLabel { listener: "amqp" };
 /// The interval between checks of the nodes' disks.
 const DISK_CHECK: Duration = Duration::from_secs(1);
 
-/// Publishes that outlive their channels keep at most 1/`ORPHANS_PART` of the request budget.
-const ORPHANS_PART: usize = 8;
-
 /// The services that AMQP clients may use.
 #[derive(Clone)]
 pub struct AmqpHandles {
@@ -60,18 +58,18 @@ impl Deref for AmqpHandles {
 
 /// This protocol's entry of [`node_services::Protocols`].
 pub fn run_listener(context: ListenerContext) -> Task {
-    let ListenerContext { handles, budget, listener, stop, .. } = context;
+    let ListenerContext { handles, listener, stop, .. } = context;
     let handles = AmqpHandles { access: handles.access, queues: handles.queues, cluster: handles.cluster };
-    Box::pin(serve(handles, budget, listener, stop))
+    Box::pin(serve(handles, listener, stop))
 }
 
 /// Serves AMQP clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(handles: AmqpHandles, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+pub async fn serve(handles: AmqpHandles, listener: Box<dyn Listener>, stop: Stop) {
     let (low, disks_low) = watch::channel(false);
     let metrics = handles.metrics().clone();
     let (left_over, queues) = mpsc::unbounded_channel();
     let connections = AtomicU64::new(0);
-    let orphans = Arc::new(Semaphore::new(handles.config().limits.request_memory_bytes / ORPHANS_PART));
+    let orphans = handles.memory.account(Share::Requests, Holder::Task("publishes of closed AMQP channels"));
     let listening = ClientListener {
         listener,
         label: LISTENER,
@@ -79,7 +77,7 @@ pub async fn serve(handles: AmqpHandles, budget: Budget, listener: Box<dyn Liste
         needs_log: true,
         stop_delay: std::time::Duration::ZERO,
     };
-    let shared = Shared { metrics, handles, budget, disks_low, connections, left_over, orphans };
+    let shared = Shared { metrics, handles, disks_low, connections, left_over, orphans };
     let shared = Arc::new(shared);
     let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
     let rejection =
@@ -135,18 +133,23 @@ async fn delete_orphan(handles: &AmqpHandles, queue: &Arc<Queue>) -> bool {
 struct Shared {
     handles: AmqpHandles,
     metrics: Arc<Metrics>,
-    budget: Budget,
     disks_low: watch::Receiver<bool>,
     /// The number of the next connection.
     connections: AtomicU64,
     /// Exclusive queues that could not be deleted with their connections.
     left_over: mpsc::UnboundedSender<Arc<Queue>>,
-    /// The bytes left for publishes that outlive their channels.
-    orphans: Arc<Semaphore>,
+    /// Holds the publishes that outlive their channels.
+    orphans: Account,
 }
 
 impl Shared {
     fn next_connection(&self) -> u64 {
         self.connections.fetch_add(1, Ordering::Relaxed)
     }
+}
+
+/// The only account in a share of the default size.
+#[cfg(test)]
+fn test_account() -> Account {
+    node_base::memory::Memory::new(&Default::default()).account(Share::Requests, Holder::Connection(1))
 }

@@ -1,25 +1,32 @@
 //! Encodes the frames of a connection's channels, and its heartbeats, into its write buffer.
-//! Bound: deliveries wait while it holds `DELIVERIES_BYTES_MAX`, and nothing more is read from a client that lets it
-//! grow to `ANSWERS_BYTES_MAX`. Invariant: a method, its header and its body lie together.
+//! Bound: deliveries wait while it holds `DELIVERIES_BYTES_MAX`, and nothing more is read from a client whose unread
+//! responses exceed its part of the node's budget. Invariant: a method, its header and its body lie together.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use node_base::memory::Account;
 use node_cluster::listening::{WriteBuffer, WriteError};
+use node_delivery::ConsumerAccounts;
 use tokio::io::AsyncWrite;
 use tokio::time::sleep;
+use wire::amqp::method::basic;
 use wire::amqp::{ContentHeader, Method, RawProperties, frame};
 
 /// Unwritten bytes at which deliveries wait.
 const DELIVERIES_BYTES_MAX: usize = 1 << 20;
-/// Unwritten bytes at which a client's frames are no longer read.
+/// The range of the unwritten bytes at which a client's frames are no longer read.
+const ANSWERS_BYTES_MIN: usize = 16 << 10;
 const ANSWERS_BYTES_MAX: usize = 8 << 20;
 
 /// The frames to be written.
-#[derive(Default)]
 pub struct Output {
     pub buffer: WriteBuffer<BytesMut>,
+    /// The buffer's account in `Share::Responses`.
+    pub account: Account,
+    /// The length of the queued bytes after the last delivery.
+    deliveries_end: AtomicUsize,
     frame_bytes_max: AtomicUsize,
     /// A heartbeat is due when nothing was written for so long; 0: never.
     beat_ms: AtomicU64,
@@ -32,6 +39,21 @@ pub struct Content<'a> {
 }
 
 impl Output {
+    pub fn new(account: Account) -> Self {
+        Self {
+            buffer: WriteBuffer::new(account.clone()),
+            account,
+            deliveries_end: AtomicUsize::new(0),
+            frame_bytes_max: AtomicUsize::new(0),
+            beat_ms: AtomicU64::new(0),
+        }
+    }
+
+    /// The accounts for a new consumer of this connection.
+    pub fn consumer_accounts(&self, acknowledges: bool) -> ConsumerAccounts {
+        ConsumerAccounts { waiting: self.account.sibling(), output: Some(self.account.clone()), acknowledges }
+    }
+
     /// Applies the negotiated frame size and heartbeat.
     pub fn tune(&self, frame_bytes_max: usize, beat: Duration) {
         self.frame_bytes_max.store(frame_bytes_max, Ordering::Relaxed);
@@ -73,7 +95,8 @@ impl Output {
     /// delivery obey `Session::frame_limit`, and those of a return have come in one. Returns the bytes of all
     /// frames.
     pub fn put_content(&self, channel: u16, method: impl Into<Method>, content: &Content<'_>) -> usize {
-        let method = method.into();
+        let method: Method = method.into();
+        let is_delivery = !matches!(method, Method::Basic(basic::Method::Return(_)));
         let max = self.frame_bytes_max();
         let properties = content.properties.clone();
         let header = ContentHeader { body_bytes: content.body.len() as u64, properties };
@@ -85,6 +108,9 @@ impl Output {
             debug_assert!(head.is_ok(), "{} has three short texts, and a header no bound: {head:?}", method.name());
             frame::put_body(buffer, channel, content.body, max);
             bytes = buffer.len() - before;
+            if is_delivery {
+                self.deliveries_end.store(buffer.len(), Ordering::Relaxed);
+            }
         });
         bytes
     }
@@ -94,9 +120,19 @@ impl Output {
         self.buffer.below(DELIVERIES_BYTES_MAX).await;
     }
 
-    /// Waits until the buffer is small enough for the client's frames to be read again. Cancel safe.
+    /// Waits until a message may be put that no consumer's accounts have admitted. Cancel safe.
+    pub async fn room_in_budget(&self) {
+        self.account.until_at_most(self.account.part() / 2).await;
+    }
+
+    /// Waits until the buffer is small enough for the client's frames to be read again. A shortage of memory does not
+    /// count deliveries against the client, or its acknowledgements would wait. Cancel safe.
     pub async fn room_for_answers(&self) {
-        self.buffer.below(ANSWERS_BYTES_MAX).await;
+        if self.account.held() < ANSWERS_BYTES_MIN {
+            return;
+        }
+        let answers_max = ANSWERS_BYTES_MIN.max(2 * self.account.part());
+        self.buffer.below(ANSWERS_BYTES_MAX.min(self.deliveries_end.load(Ordering::Relaxed) + answers_max)).await;
     }
 
     /// Writes the buffer until it is closed, and a heartbeat after each idle `beat`. Writes have no timeout: `input`
@@ -109,7 +145,6 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use tokio::io::AsyncReadExt;
-    use wire::amqp::method::basic;
     use wire::amqp::{Properties, TableBuilder, Value};
 
     use super::*;
@@ -118,7 +153,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_takes_nothing_for_an_hour_gets_the_rest_after_it() {
         let (mut client, server) = tokio::io::duplex(1 << 10);
-        let output = Output::default();
+        let output = Output::new(crate::test_account());
         output.put_raw(&[7; 16 << 10]);
         output.buffer.close();
         let works = async {
@@ -133,7 +168,7 @@ mod tests {
 
     #[test]
     fn properties_are_never_split() {
-        let output = Output::default();
+        let output = Output::new(crate::test_account());
         let trace = Value::text(&"at line 7\n".repeat(1_000));
         let headers = TableBuilder::default().put("trace", &trace).build().expect("a small table");
         let properties = Properties { headers: Some(headers), ..Properties::default() }.to_raw();

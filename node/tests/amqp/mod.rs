@@ -15,6 +15,7 @@ mod keeps;
 mod limit_pages;
 mod limits;
 mod management;
+mod memory;
 mod messages;
 mod policies;
 mod quotas;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::controller::topology::max_rate;
 use model::cursor::ackset::{Reason, Verdict};
+use node_base::memory::Charge;
 use node_cluster::ConsumerReport;
 use node_cluster::access::{Rate, Read};
 use node_delivery::MeteredCredit;
@@ -14,7 +15,7 @@ use tokio::sync::mpsc;
 use wire::amqp::ShortStr;
 use wire::amqp::method::basic::{self, Method};
 
-use super::acknowledge::Held;
+use super::acknowledge::{GIVEN_BACK, Held};
 use super::consumers::{Consumer, credit, readable, traced};
 use super::queues::{clamp, unanswered};
 use super::{Channel, argument, streams, text};
@@ -97,6 +98,7 @@ impl Channel {
             priority: i32::try_from(priority).unwrap_or(0),
             exclusive: consume.exclusive,
             max_rate: max_rate.transpose().map_err(|error| failure!(PreconditionFailed, "{error}"))?,
+            accounts: Some(self.session.output.consumer_accounts(!consume.no_ack)),
         };
         let ConsumerSpec { priority, exclusive, max_rate, .. } = spec;
         let (events, inbox) = mpsc::channel(EVENTS);
@@ -128,6 +130,8 @@ impl Channel {
     async fn get(&mut self, get: &basic::Get) -> Result<()> {
         let queue = self.named(Read, &get.queue)?;
         self.all_arrived().await;
+        self.session.output.room_in_budget().await;
+        let mut reserved: Option<Charge> = None;
         loop {
             let got = self.session.handles().queues.delivery().queues().get(&queue).await;
             let got = got.map_err(|error: ConsumeError| unanswered(&queue, error))?;
@@ -140,6 +144,17 @@ impl Channel {
                 self.watch(&subscription);
                 return Ok(());
             }
+            // A message without memory waits in its queue rather than here.
+            let size = delivered.record.len();
+            let account = &self.session.output.account;
+            let charge = reserved.take().filter(|charge| charge.bytes() >= size);
+            let Some(_charge) = charge.or_else(|| account.try_take_lasting(size, true)) else {
+                subscription.settle(delivered.offset, GIVEN_BACK);
+                drop((delivered, subscription));
+                reserved = Some(Box::pin(account.take_lasting(size, true)).await);
+                continue;
+            };
+
             let traced = traced(self.session.handles(), &queue, &delivered);
             let Delivered { offset, failures, .. } = delivered;
             let position = self.session.output.buffer.position();

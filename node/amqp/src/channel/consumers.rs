@@ -1,5 +1,5 @@
-//! A channel's consumers, served round-robin with basic.deliver. Bounded by their credit and by the output. Invariant:
-//! a cancelled consumer gets nothing more; its undelivered messages are requeued.
+//! A channel's consumers, served round-robin with basic.deliver. Bounded by their credit, their accounts and the
+//! output. Invariant: a cancelled consumer gets nothing more; its undelivered messages are requeued.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,15 +1,13 @@
 //! basic.publish: hands a message to `Queues`, and turns the outcome into a confirm or a return.
 //! Invariant: an unroutable mandatory message is returned before it is confirmed.
 
-use futures::future::FutureExt;
 use node_base::message::Content;
-use node_cluster::listening::RequestPermit;
-use node_queues::publication::{InvalidMessage, NotConfirmed, Publication, PublishOutcome, PublishRequest, Routing};
+use node_queues::publication::{InvalidMessage, Publication, PublishRequest, Routing};
 use tokio::time::Instant;
 use wire::amqp::method::basic;
 use wire::amqp::{ReplyCode, ShortStr};
 
-use super::confirms::Sent;
+use super::confirms::{Sent, Terms};
 use super::{Channel, Mode, text};
 use crate::failure::{Failure, Result, failure};
 use crate::{assembly, output};
@@ -20,27 +18,19 @@ pub(super) struct Publishing {
     terms: Terms,
 }
 
-/// What the channel needs to answer for a message.
-struct Terms {
-    /// Its sequence number in confirm mode.
-    number: Option<u64>,
-    bytes: usize,
-    mandatory: bool,
-    held: RequestPermit,
-}
-
 impl Publishing {
     /// The approximate size in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.terms.bytes
+        self.publication.bytes()
     }
 }
 
 impl Channel {
     pub(super) async fn publish(&mut self, publish: basic::Publish, content: Option<assembly::Content>) -> Result<()> {
-        let received = content.as_ref().map_or_else(Instant::now, |content| content.received);
         let Some(Publishing { publication, terms }) = self.admit(publish, content)? else { return Ok(()) };
-        self.send(publication.route_as_of(received).await?, terms);
+        let routing = publication.route_as_of(terms.received).await?;
+        self.send(routing, terms);
+        self.confirms.send_ready();
         Ok(())
     }
 
@@ -55,7 +45,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Checks the message. `None` if a transaction keeps it.
+    /// Checks the message. `None` if a transaction keeps it, or if the connection has rejected it.
     fn admit(&mut self, publish: basic::Publish, content: Option<assembly::Content>) -> Result<Option<Publishing>> {
         let content = content.ok_or_else(|| failure!(UnexpectedFrame, "basic.publish has no content"))?;
         let basic::Publish { exchange, routing_key, mandatory, immediate, .. } = publish;
@@ -63,6 +53,12 @@ impl Channel {
             return Err(failure!(NotImplemented, "immediate=true"));
         }
         text(&exchange)?;
+        if content.is_rejected {
+            let number = matches!(self.mode, Mode::Confirming).then(|| self.confirms.number());
+            let since = content.received;
+            self.confirm(vec![Sent { number, bytes: 0, since, is_safe: false, is_full: false, returned: None }]);
+            return Ok(None);
+        }
 
         let request = PublishRequest {
             vhost: self.session.vhost.clone(),
@@ -78,7 +74,7 @@ impl Channel {
         };
         let publication = self.session.handles().queues.admit(request)?;
         let number = matches!(self.mode, Mode::Confirming).then(|| self.confirms.number());
-        let terms = Terms { number, bytes: publication.bytes(), mandatory, held: content.held };
+        let terms = Terms { number, mandatory, held: content.held, received: content.received };
         let publishing = Publishing { publication, terms };
 
         let Mode::Transacting(transaction) = &mut self.mode else { return Ok(Some(publishing)) };
@@ -93,32 +89,22 @@ impl Channel {
         for Publishing { publication, terms } in all {
             let routing = publication.route_as_of(committed).await?;
             routing.check_disk_quotas().map_err(|reached| failure!(PreconditionFailed, "{reached}"))?;
-            routed.push((routing, terms));
+            routed.push((routing, Terms { received: committed, ..terms }));
         }
         routed.into_iter().for_each(|(routing, terms)| self.send(routing, terms));
         Ok(())
     }
 
-    /// Sends the message to its queues and reply mailboxes.
-    fn send(&mut self, routing: Routing, Terms { number, bytes, mut mandatory, held }: Terms) {
+    /// Queues the message for its queues and reply mailboxes.
+    fn send(&mut self, routing: Routing, mut terms: Terms) {
         // The return leaves at once, because the channel's next command may close it.
-        if mandatory && let Some(content) = routing.unroutable() {
+        if terms.mandatory
+            && let Some(content) = routing.unroutable()
+        {
             self.give_back(content);
-            mandatory = false;
+            terms.mandatory = false;
         }
-
-        let since = Instant::now();
-        let sent = routing.send().map(move |outcome| {
-            drop(held);
-            let is_safe = outcome.is_ok();
-            let is_full = outcome.as_ref().is_err_and(NotConfirmed::is_full);
-            let returned = match outcome {
-                Ok(PublishOutcome::Unroutable(content)) if mandatory => Some(*content),
-                _ => None,
-            };
-            Sent { number, bytes, since, is_safe, is_full, returned }
-        });
-        self.confirms.push(bytes, sent.boxed());
+        self.confirms.push(routing, terms);
     }
 
     pub(super) fn give_back(&self, content: &Content) {

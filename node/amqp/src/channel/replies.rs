@@ -26,6 +26,7 @@ pub(super) fn is_meant(name: &ShortStr) -> bool {
 pub(super) async fn next(replies: &mut Option<Replies>, output: &Output) -> Reply {
     let Some(replies) = replies else { return std::future::pending().await };
     output.room_for_deliveries().await;
+    output.room_in_budget().await;
     match replies.mailbox.inbox.recv().await {
         Some(reply) => reply,
         None => std::future::pending().await,
@@ -41,7 +42,8 @@ impl Channel {
             return Err(failure!(PreconditionFailed, "reply consumer already set"));
         }
         self.answer(basic::ConsumeOk { consumer_tag: tag.clone() }, no_wait);
-        self.replies = Some(Replies { tag, mailbox: self.session.handles().queues.open_mailbox() });
+        let mailbox = self.session.handles().queues.open_mailbox(self.session.output.account.sibling());
+        self.replies = Some(Replies { tag, mailbox });
         Ok(())
     }
 

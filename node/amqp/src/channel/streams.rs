@@ -42,7 +42,8 @@ impl Channel {
             Some(value) => start(&argument(&value), self.session.handles().clock().wall_ms())?,
             None => SubscriptionStart::End,
         };
-        Ok(StreamSubscriptionSpec { credit, start, filter: filter(arguments)? })
+        let accounts = self.session.output.consumer_accounts(true);
+        Ok(StreamSubscriptionSpec { credit, start, filter: filter(arguments)?, accounts })
     }
 }
 

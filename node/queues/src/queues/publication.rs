@@ -12,7 +12,7 @@
 //! If one of the first two steps fails, no queue has received the message ([`InvalidMessage`]). If the last step fails,
 //! some queues may have stored it ([`NotConfirmed`]), so a retry can create duplicates.
 //!
-//! `delay` handles the header `x-delay`, `keys` chooses the deduplication key, and `envelope` checks disk quotas before
+//! `delay` handles the header `x-delay`, `keys` chooses the deduplication key, and `envelope` checks the queues before
 //! a message's body is read. This module must not depend on the connections of any protocol, or on the console.
 mod delay;
 mod envelope;

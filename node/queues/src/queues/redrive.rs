@@ -12,11 +12,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use model::controller::topology::Queue;
 use model::cursor::ackset::Verdict;
+use node_base::memory::{Holder, Share};
 use node_base::message::unpacker::Unpacker;
 use node_base::message::{Content, view};
 use node_base::retry::Retry;
 use node_cluster::access::{Caller, Forbidden, Permit, Read, Write};
-use node_delivery::require_cursor;
+use node_delivery::{ConsumerAccounts, require_cursor};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -134,7 +135,9 @@ impl Redrive<'_> {
     /// early if no more messages arrive, time runs out, or too many messages cannot be moved.
     async fn run(&mut self, wanted: u64, max_rate: Option<u32>) -> Result<(), ConsumeError> {
         let credit = u32::try_from(wanted.min(HELD_MAX)).unwrap_or(u32::MAX);
-        let spec = ConsumerSpec { credit, max_rate, ..ConsumerSpec::default() };
+        let waiting = self.queues.memory.account(Share::Responses, Holder::Task("redrive"));
+        let accounts = Some(ConsumerAccounts { waiting, output: None, acknowledges: true });
+        let spec = ConsumerSpec { credit, max_rate, accounts, ..ConsumerSpec::default() };
         let (events, mut inbox) = mpsc::channel(1);
         let subscription = self.queues.delivery().queues().consume(self.from, spec, events).await?;
 

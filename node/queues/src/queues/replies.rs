@@ -7,24 +7,24 @@
 //! contains a random secret, so only a client that has learned the address can write to the mailbox.
 //!
 //! Replies are neither stored nor replicated, and are delivered at most once. A reply is lost if the requester or its
-//! node is gone, and is rejected if it would make the mailbox exceed `MAILBOX_BYTES_MAX`.
+//! node is gone, and is rejected if the node's memory budget has no room for it.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, ready};
 use model::NodeId;
+use node_base::memory::{Account, Charge};
 use node_base::retry::Retry;
 use node_cluster::PeerCallError;
 use node_peer::peer::handlers::Handlers;
 pub use node_peer::rpc::queues::ReplyOutcome;
 use node_peer::rpc::requests::DirectReply;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use wire::amqp::ShortStr;
 
 use super::Queues;
@@ -35,9 +35,9 @@ pub const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";
 /// `<node id>.<secret>`.
 pub const ADDRESS_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
-/// The maximum total size of the direct reply-to responses that a node buffers for one RPC client. Further responses
-/// are rejected until the client reads some.
-const MAILBOX_BYTES_MAX: usize = 4 << 20;
+/// A mailbox with fewer bytes takes a response even beyond its client's part of the budget. A response cannot wait for
+/// memory, and several can arrive at once.
+const BURST_BYTES: usize = 64 << 10;
 /// Each buffered direct reply-to response counts as at least this many bytes toward its client's limit, so that the
 /// number of tiny responses is limited too.
 const REPLY_BYTES: usize = 256;
@@ -85,7 +85,7 @@ impl FromStr for ReplyAddress {
 /// Dropping it makes room for further responses.
 pub struct Reply {
     pub batch: Bytes,
-    _room: OwnedSemaphorePermit,
+    _charge: Charge,
 }
 
 /// The response buffers of this node's direct reply-to clients, indexed by the random secret in each client's reply
@@ -96,9 +96,8 @@ pub(super) struct Replies(Mutex<BTreeMap<u128, Slot>>);
 /// The sending end of the channel that carries direct reply-to responses to one RPC client.
 struct Slot {
     replies: mpsc::UnboundedSender<Reply>,
-    /// One semaphore permit for each byte of responses that may still be buffered for the RPC client. The permits limit
-    /// the otherwise unbounded channel `replies`.
-    room: Arc<Semaphore>,
+    /// Limits the otherwise unbounded channel `replies`.
+    account: Account,
 }
 
 impl Replies {
@@ -113,11 +112,13 @@ impl Replies {
         let Some(slot) = slots.get(&secret) else { return ReplyOutcome::Gone };
         let Some(batch) = batch else { return ReplyOutcome::Taken };
 
-        // Count a response that is larger than the client's whole buffer as exactly filling it, so that an empty buffer
-        // accepts a response of any size.
-        let bytes = batch.len().clamp(REPLY_BYTES, MAILBOX_BYTES_MAX) as u32;
-        let Ok(room) = slot.room.clone().try_acquire_many_owned(bytes) else { return ReplyOutcome::Full };
-        match slot.replies.send(Reply { batch, _room: room }) {
+        let bytes = batch.len().max(REPLY_BYTES);
+        let charge = match slot.account.held() {
+            0..BURST_BYTES => slot.account.try_take_lasting(bytes, false),
+            _ => slot.account.try_take(bytes),
+        };
+        let Some(charge) = charge else { return ReplyOutcome::Full };
+        match slot.replies.send(Reply { batch, _charge: charge }) {
             Ok(()) => ReplyOutcome::Taken,
             Err(_gone) => ReplyOutcome::Gone,
         }
@@ -149,12 +150,11 @@ impl Queues {
     }
 
     /// Creates a reply address and an in-memory response buffer for an RPC client that starts to consume from
-    /// `amq.rabbitmq.reply-to`.
-    pub fn open_mailbox(&self) -> Mailbox {
+    /// `amq.rabbitmq.reply-to`. The buffer is charged to `account`, which must have no other use.
+    pub fn open_mailbox(&self, account: Account) -> Mailbox {
         let (replies, inbox) = mpsc::unbounded_channel();
         let address = ReplyAddress { node: self.node_id(), secret: rand::random() };
-        let room = Arc::new(Semaphore::new(MAILBOX_BYTES_MAX));
-        self.0.replies.slots().insert(address.secret, Slot { replies, room });
+        self.0.replies.slots().insert(address.secret, Slot { replies, account });
         Mailbox { queues: self.clone(), address, inbox }
     }
 
@@ -193,6 +193,9 @@ impl Queues {
 
 #[cfg(test)]
 mod tests {
+    use node_base::config::Limits;
+    use node_base::memory::{Holder, Memory, Share};
+
     use super::*;
 
     #[test]
@@ -208,16 +211,17 @@ mod tests {
     async fn a_mailbox_holds_so_many_bytes_at_most() {
         let (replies, mut inbox) = mpsc::unbounded_channel();
         let all = Replies::default();
-        all.slots().insert(1, Slot { replies, room: Arc::new(Semaphore::new(MAILBOX_BYTES_MAX)) });
-        let half = Bytes::from(vec![0; MAILBOX_BYTES_MAX / 2]);
+        let account = Memory::new(&Limits::default()).account(Share::Responses, Holder::Connection(1));
+        let half = Bytes::from(vec![0; account.part() * 2 / 5]);
+        all.slots().insert(1, Slot { replies, account });
         let put = |batch: &Bytes| all.put(1, Some(batch.clone()));
         assert_eq!((put(&half), put(&half)), (ReplyOutcome::Taken, ReplyOutcome::Taken));
-        assert_eq!(put(&Bytes::new()), ReplyOutcome::Full);
+        assert_eq!(put(&half), ReplyOutcome::Full);
         assert_eq!((all.put(1, None), all.put(2, None)), (ReplyOutcome::Taken, ReplyOutcome::Gone));
         drop(inbox.recv().await);
         assert_eq!(put(&half), ReplyOutcome::Taken);
         drop((inbox.recv().await, inbox.recv().await));
-        let larger = Bytes::from(vec![0; MAILBOX_BYTES_MAX * 2]);
-        assert_eq!(put(&larger), ReplyOutcome::Taken, "a larger reply has all of the room");
+        let larger = Bytes::from(vec![0; 16 << 20]);
+        assert_eq!(put(&larger), ReplyOutcome::Taken, "an empty mailbox takes the largest reply");
     }
 }

@@ -2,7 +2,8 @@
 //! responses into one outcome for the publisher.
 //!
 //! Invariant: `send` hands over every copy before it returns its future, so a publisher's messages keep their order
-//! even if the futures are awaited in a different order.
+//! even if the futures are awaited in a different order. A caller that publishes without waiting for the outcome first
+//! awaits `send_copies`, which hands each copy over only once its queue has memory for it.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use model::controller::security::{self, Permission, Resource};
 use model::controller::topology::{Queue, Route};
 use model::exchange::Routed;
 use model::planted::{self, Bug};
+use node_base::memory::Charge;
 use node_base::message::{Content, key_text};
 use node_cluster::DiskQuotaReached;
 use node_cluster::access::{Guarded, Permit, Write, beyond_grant, has_topic_keys, on_topic_of};
@@ -23,12 +25,15 @@ use super::{InvalidMessage, Publication, delay};
 use crate::queues::replies::{ReplyAddress, ReplyOutcome};
 use crate::queues::{Message, PublishError, PublishOptions, Queues};
 
-/// A published message together with the queues and direct reply-to clients that will receive it. Nothing has been sent
-/// to them yet.
+/// A published message together with the queues and direct reply-to clients that will receive it.
 #[must_use]
 pub struct Routing {
     publication: Publication,
-    copies: Vec<(Arc<Queue>, Message)>,
+    copies: Vec<Copies>,
+    /// The outcomes of the copies that have been handed to their queues, in the order of [`Self::queues`].
+    outcomes: Vec<BoxFuture<'static, Result<(), PublishError>>>,
+    /// The wait for the memory of the next copy. It is kept here so that it does not lose its turn.
+    reserving: Option<BoxFuture<'static, Result<Charge, PublishError>>>,
     mailboxes: BTreeSet<ReplyAddress>,
     /// The message, encoded as a record batch, if it is an RPC response that is addressed to a client through
     /// RabbitMQ's direct reply-to.
@@ -36,6 +41,12 @@ pub struct Routing {
     /// Set if the message matched no binding at first, and this node could not check with the controller that it knows
     /// all bindings. If the message still matches none, the publish fails instead of being reported as unroutable.
     is_doubtful: bool,
+}
+
+/// One encoding of a message, and the queues that receive it. There is at least one queue.
+struct Copies {
+    queues: Vec<Arc<Queue>>,
+    message: Message,
 }
 
 /// The result of a publish that did not fail: the message was either accepted by all its queues, or unroutable.
@@ -115,7 +126,9 @@ impl Publication {
             reply = Some(self.content.to_batch(self.queues.clock().wall_ms())?);
         }
 
-        let routing = Routing { publication: self, copies, mailboxes, reply, is_doubtful: false };
+        let outcomes = Vec::new();
+        let routing =
+            Routing { publication: self, copies, outcomes, reserving: None, mailboxes, reply, is_doubtful: false };
         let Publication { queues, caller, .. } = &routing.publication;
         queues.access().authorize(caller, Write, &routing)?;
         Ok(routing)
@@ -123,7 +136,7 @@ impl Publication {
 
     /// Routes the message, and builds a copy for each target queue. A queue that is reached through a delayed-message
     /// exchange gets a copy with the delay from the header `x-delay`.
-    fn copies(&self) -> Result<Vec<(Arc<Queue>, Message)>, InvalidMessage> {
+    fn copies(&self) -> Result<Vec<Copies>, InvalidMessage> {
         let Self { ref vhost, ref content, ref headers, ttl_ms, unconfirmed, allows_duplicate, .. } = *self;
         let keys: Vec<_> = self.keys.iter().map(key_text).collect();
         let keys: Vec<&str> = keys.iter().map(AsRef::as_ref).collect();
@@ -138,10 +151,10 @@ impl Publication {
         let options = PublishOptions { priority: headers.0.priority, delay_ms: None, ttl_ms, key, is_kept: false };
         let now_ms = self.queues.clock().stamp_ms();
 
-        let mut copies = Vec::with_capacity(queues.len() + late.len());
+        let mut copies = Vec::with_capacity(1);
         if !queues.is_empty() {
             let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed, allows_duplicate };
-            copies.extend(queues.into_iter().map(|queue| (queue, message.clone())));
+            copies.push(Copies { queues, message });
         }
         if !late.is_empty() {
             let delay_ms = delay_ms.ok_or(InvalidMessage::Header {
@@ -151,7 +164,7 @@ impl Publication {
             let content = Content { properties: delay::over(&headers.0, delay_ms).to_raw(), ..content.clone() };
             let options = PublishOptions { delay_ms: Some(delay_ms), key: self.key_for(&late), ..options };
             let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed, allows_duplicate };
-            copies.extend(late.into_iter().map(|queue| (queue, message.clone())));
+            copies.push(Copies { queues: late, message });
         }
         Ok(copies)
     }
@@ -160,7 +173,37 @@ impl Publication {
 impl Routing {
     /// Returns the queues that will receive the message.
     pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
-        self.copies.iter().map(|(queue, _)| queue)
+        self.copies.iter().flat_map(|copies| &copies.queues)
+    }
+
+    /// Returns the number of [`Self::queues`].
+    pub fn queue_count(&self) -> usize {
+        self.copies.iter().map(|copies| copies.queues.len()).sum()
+    }
+
+    /// Whether [`Self::send_copies`] has begun. It must then be awaited again, because other publishers wait behind it.
+    pub fn has_begun(&self) -> bool {
+        self.reserving.is_some() || !self.outcomes.is_empty()
+    }
+
+    /// Hands the copies to their queues, each as soon as its queue has memory for it. Cancel safe. A copy with a
+    /// confirm fails if its queue is still offline 30 seconds after the message was `received`.
+    pub async fn send_copies(&mut self, received: Instant) {
+        let queues = &self.publication.queues;
+        let gateway = queues.delivery().queues();
+        while let Some((queue, message)) = nth_copy(&self.copies, self.outcomes.len()) {
+            let at_once = if self.reserving.is_none() { gateway.try_reserve(queue, message) } else { None };
+            let reserved = match at_once {
+                Some(charge) => Ok(charge),
+                None => self.reserving.get_or_insert_with(|| gateway.reserve(queue.clone(), message, received)).await,
+            };
+
+            self.reserving = None;
+            self.outcomes.push(match reserved {
+                Ok(charge) => send_copy(queues, queue, message, Some(charge)),
+                Err(error) => Box::pin(ready(Err(error))),
+            });
+        }
     }
 
     /// Checks the disk quotas of all target queues, so that a transaction can fail before it sends any message.
@@ -176,24 +219,29 @@ impl Routing {
         (self.copies.is_empty() && self.mailboxes.is_empty()).then_some(&self.publication.content)
     }
 
-    /// Starts to send the message to all its queues and direct reply-to clients. The returned future only waits for
-    /// their responses, so dropping it does not take back a copy that has been sent.
+    /// Starts to send the message to its remaining queues, with or without memory, and to its direct reply-to clients.
+    /// The returned future only waits for their responses, so dropping it does not take back a copy that has been sent.
     pub fn send(self) -> impl Future<Output = Result<PublishOutcome, NotConfirmed>> {
         if self.unroutable().is_some() {
             self.publication.queues.metrics.queues.unroutable.inc();
         }
-        let Self { publication: Publication { queues, content, headers, .. }, copies, mailboxes, reply, is_doubtful } =
-            self;
+        let mut targets = Vec::with_capacity(self.queue_count());
+        let Self { publication, copies, mut outcomes, mailboxes, reply, is_doubtful, .. } = self;
+        let Publication { queues, content, headers, .. } = publication;
 
-        let mut targets = Vec::with_capacity(copies.len());
-        for (queue, _) in &copies {
-            targets.push(Target { queue: queue.clone(), traced: queues.traced(queue, || headers.0.clone()) });
+        for queue in copies.iter().flat_map(|copies| &copies.queues) {
+            let traced = queues.traced(queue, || headers.0.clone()).map(Box::new);
+            targets.push(Target { queue: queue.clone(), traced });
+        }
+        while let Some((queue, message)) = nth_copy(&copies, outcomes.len()) {
+            let charge = queues.delivery().queues().try_reserve(queue, message);
+            outcomes.push(send_copy(&queues, queue, message, charge));
         }
 
         // Only a message without target queues can be returned as unroutable. For any other message, release the
         // content here instead of holding it until the queues confirm.
         let returnable = copies.is_empty().then_some(content);
-        let sending = join_all(copies.into_iter().map(|(queue, message)| send_copy(&queues, queue, message)));
+        let sending = join_all(outcomes);
         let replying = join_all(mailboxes.iter().map(|address| queues.reply(*address, reply.clone())));
 
         async move {
@@ -222,16 +270,31 @@ impl Routing {
     }
 }
 
+fn nth_copy(all: &[Copies], mut index: usize) -> Option<(&Arc<Queue>, &Message)> {
+    for Copies { queues, message } in all {
+        match queues.get(index) {
+            Some(queue) => return Some((queue, message)),
+            None => index -= queues.len(),
+        }
+    }
+    None
+}
+
 /// Sends one copy of a published message to its target queue. The queue's disk quota is checked here only if the
 /// publisher uses confirms. For other publishers, the quota was checked before the message's body was read, or when
 /// their transaction committed.
-fn send_copy(queues: &Queues, queue: Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
+fn send_copy(
+    queues: &Queues,
+    queue: &Arc<Queue>,
+    message: &Message,
+    charge: Option<Charge>,
+) -> BoxFuture<'static, Result<(), PublishError>> {
     if (!message.unconfirmed || planted::is(Bug::DiskQuotaDrops))
         && let Err(reached) = queues.check_disk_quota(queue.topic)
     {
         return Box::pin(ready(Err(PublishError::DiskQuota(reached))));
     }
-    queues.delivery().queues().publish_to(Permit::node(queue), message)
+    queues.delivery().queues().publish_charged(Permit::node(queue.clone()), message.clone(), charge)
 }
 
 /// Lists the permissions that sending a routed message requires. The permission on the exchange is checked again,
@@ -256,7 +319,7 @@ impl Guarded for Routing {
 /// enabled.
 struct Target {
     queue: Arc<Queue>,
-    traced: Option<Traced>,
+    traced: Option<Box<Traced>>,
 }
 
 impl Queues {
