@@ -71,6 +71,7 @@ impl Share {
             Self::Requests => "requests",
             Self::Responses => "responses",
             Self::Publishes => "publishes",
+            Self::Pushes => "pushes",
             Self::Forwarded => "forwarded",
             Self::Appends => "appends",
             Self::Replication => "replication",
