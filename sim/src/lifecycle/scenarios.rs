@@ -3,8 +3,8 @@
 //!
 //! The generator only assumes that its actions succeed. An action for a node that does not exist is skipped in the run.
 
-mod repairs;
 pub mod half_made_copy;
+mod repairs;
 
 use std::ops::{Range, RangeInclusive};
 
