@@ -23,6 +23,9 @@ const BODY_WEIGHT: u64 = 16;
 /// A body counts at most this fraction of the memory for requests. A second such body then needs the overdraft, so two
 /// are read at a time, and clients can still read ahead.
 const BODY_PARTS: usize = 3;
+/// A response counts at most this fraction of the memory for responses. The turns bound the rest, and a client that
+/// does not read is never displaced, so its response must not stop those of the other protocols.
+const RESPONSE_PARTS: usize = 8;
 /// Responses of each large kind that exist at a time.
 const TURNS: usize = 2;
 /// The connection copies what it sends, so it gets a response in pieces.
@@ -102,7 +105,7 @@ async fn in_pieces(response: Response, turn: OwnedSemaphorePermit, account: &Acc
     let (mut head, body) = response.into_parts();
     let mut rest = to_bytes(body, usize::MAX).await.unwrap_or_default();
     head.headers.insert(header::CONTENT_LENGTH, rest.len().into());
-    let charge = account.charge(rest.len());
+    let charge = account.charge(rest.len().min(account.capacity() / RESPONSE_PARTS));
 
     let pieces = std::iter::from_fn(move || {
         let _owned_by_the_body = (&turn, &charge);

@@ -16,7 +16,7 @@ use node_base::memory::{Account, Charge};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, SetOnce};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::SharedBytes;
 
@@ -38,6 +38,8 @@ const BACKLOG_BYTES_MIN: usize = 32 << 10;
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 /// The backlog that a full share allows a client whose socket still accepts bytes.
 const BURST_BYTES_MAX: usize = 256 << 10;
+/// A client whose socket has accepted nothing for this long has stopped reading, and is not merely behind.
+const FROZEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// What a client must read within the protocol's timeout.
 const STEP_BYTES: usize = 256 << 10;
 /// The allocation of a larger write is not used again.
@@ -62,8 +64,8 @@ pub struct WriteBuffer<B = Vec<u8>> {
     /// The socket has accepted some of the taken bytes.
     progressed: Notify,
     is_slow: SetOnce<()>,
-    /// Whether the writer waits for the socket.
-    is_blocked: AtomicBool,
+    /// Set while the writer waits for the socket.
+    blocked_since: Mutex<Option<Instant>>,
     is_protected: AtomicBool,
     /// All bytes that the socket has accepted.
     sent: AtomicU64,
@@ -255,7 +257,7 @@ impl<B: EncodeTarget> WriteBuffer<B> {
             emptied: Notify::new(),
             progressed: Notify::new(),
             is_slow: SetOnce::new(),
-            is_blocked: AtomicBool::new(false),
+            blocked_since: Mutex::new(None),
             is_protected: AtomicBool::new(false),
             sent: AtomicU64::new(0),
         }
@@ -319,8 +321,9 @@ impl<B: EncodeTarget> WriteBuffer<B> {
         if wait > UNPROBED_WAIT_MAX { self.put(encode) } else { !self.state.lock().is_closed }
     }
 
-    /// Cuts off a client whose backlog is too large. The backlogs of clients that do not read can fill three quarters
-    /// of the share, and one of them half. A client whose writer has only had no turn yet is spared for longer.
+    /// Cuts off a client whose backlog is too large. The backlogs of frozen clients can fill three quarters of the
+    /// share. A client that still reads can use another eighth, so that frozen clients do not get it cut off. A client
+    /// whose writer has only had no turn yet is spared for longest.
     fn check_backlog(&self, state: &mut State<B>) {
         let backlog = state.waiting().saturating_sub(state.paced);
         if backlog <= BACKLOG_BYTES_MIN || !mem::take(&mut state.has_grown) {
@@ -328,12 +331,13 @@ impl<B: EncodeTarget> WriteBuffer<B> {
         }
 
         let free = self.account.free();
-        let bytes_max = if self.is_blocked.load(Ordering::Relaxed) {
-            2 * free.saturating_sub(self.account.capacity() / 4)
-        } else if free == 0 {
-            BURST_BYTES_MAX
-        } else {
-            BACKLOG_BYTES_MAX
+        let capacity = self.account.capacity();
+        let blocked_since = *self.blocked_since.lock();
+        let bytes_max = match blocked_since {
+            Some(since) if since.elapsed() >= FROZEN_TIMEOUT => 2 * free.saturating_sub(capacity / 4),
+            Some(_) => 2 * free.saturating_sub(capacity / 8),
+            None if free == 0 => BURST_BYTES_MAX,
+            None => BACKLOG_BYTES_MAX,
         };
         if backlog > bytes_max.min(BACKLOG_BYTES_MAX) {
             self.give_up(state);
@@ -509,7 +513,7 @@ impl<B: EncodeTarget> WriteBuffer<B> {
         while done < part.length().min(from + STEP_BYTES) {
             let writing = poll_fn(|context| {
                 let polled = part.poll_write(&mut *writer, context, done);
-                self.is_blocked.store(polled.is_pending(), Ordering::Relaxed);
+                self.note_blocked(polled.is_pending());
                 polled
             });
             let accepted = writing.await?;
@@ -521,6 +525,15 @@ impl<B: EncodeTarget> WriteBuffer<B> {
             self.progressed.notify_one();
         }
         Ok(done)
+    }
+
+    fn note_blocked(&self, is_blocked: bool) {
+        let mut since = self.blocked_since.lock();
+        if !is_blocked {
+            *since = None;
+        } else if since.is_none() {
+            *since = Some(Instant::now());
+        }
     }
 
     fn note_written(&self) {

@@ -5,7 +5,7 @@ use futures::FutureExt;
 use node_base::config::Limits;
 use node_base::memory::{Holder, Memory, Share};
 use tokio::io::{AsyncReadExt, duplex, sink};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::*;
 use crate::SharedPool;
@@ -51,6 +51,19 @@ async fn clients_that_do_not_read_share_the_memory_and_give_it_back() {
     drop(gone);
     assert!(waits(reading.write_all(&mut sink(), pending, pending)).await);
     assert_eq!(account().free(), 16 * MIB);
+}
+
+#[tokio::test(start_paused = true)]
+async fn frozen_clients_leave_room_for_the_backlog_of_a_client_that_still_reads() {
+    let account = share(64);
+    let [frozen, reading] = [(); 2].map(|()| WriteBuffer::closing(account()));
+    let _others = account().charge(48 * MIB);
+    freeze(&frozen).await;
+
+    reading.put_line("PING");
+    let (_client, mut socket) = duplex(1);
+    assert!(timeout(FROZEN_TIMEOUT / 2, reading.write_all(&mut socket, pending, pending)).await.is_err());
+    assert_eq!([fill(&frozen, 20), fill(&reading, 20)], [1, 5]);
 }
 
 #[tokio::test(start_paused = true)]
