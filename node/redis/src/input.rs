@@ -26,11 +26,11 @@ pub const LOGIN_WITHIN: Duration = Duration::from_secs(30);
 /// One argument may be as long as the body of an AMQP message.
 const LIMITS: Limits = Limits { words: 1 << 16, word_bytes: 16 << 20, bytes: 17 << 20 };
 const LIMITS_OF_STRANGER: Limits = Limits { words: 10, word_bytes: TOKEN_BYTES_MAX, bytes: 64 << 10 };
-/// The most bytes of one read.
+/// The most bytes of one read. A longer request is charged before the rest of it is read.
 const READ_BYTES: usize = 16 << 10;
-/// A request up to this size takes its budget when it is whole, and a longer one step by step.
+/// A request up to this size is charged at once, and a longer one step by step.
 const SMALL_BYTES: usize = 64 << 10;
-pub const STEP_BYTES: usize = 128 << 10;
+const STEP_BYTES: usize = 128 << 10;
 
 /// What a request holds until it is answered.
 #[derive(Default)]
@@ -200,6 +200,10 @@ impl<'a> Input<'a> {
             }
 
             let Some(request) = request else {
+                // A write that a quota may delay must hold no memory, and only the whole request shows its command.
+                if bytes > READ_BYTES && !is_stranger && !client.throttle().has_quotas() {
+                    hold.admit(&self.intake, SMALL_BYTES).await?;
+                }
                 tokio::select! {
                     biased;
                     read = self.read(self.login_until.or(step_until)) => read?,
@@ -207,12 +211,13 @@ impl<'a> Input<'a> {
                 }
                 continue;
             };
-            if bytes > SMALL_BYTES {
+            if !is_stranger {
+                hold.admit(&self.intake, bytes).await?;
+            }
+            if bytes > READ_BYTES {
+                hold.shrink_to(bytes);
                 // The rest of the input would keep the large buffer alive.
                 self.bytes = BytesMut::from(&self.bytes[..]);
-            } else if !is_stranger && hold.charge.is_none() {
-                let admitted = timeout(STALL, self.intake.admit(bytes)).await;
-                hold.charge = Some(admitted.map_err(|_| late("timed out waiting for memory"))?);
             }
             return Ok(Received { request, hold, read_at: self.read_at });
         }
@@ -244,16 +249,33 @@ impl Hold {
         self.charge.as_ref().is_some_and(|charge| charge.account().is_crowded_by(charge.bytes()))
     }
 
-    /// Charges the next step of a large request.
-    async fn step(&mut self, intake: &Intake, client: &Client) {
-        if let Some(charge) = &mut self.charge {
-            return charge.grow(STEP_BYTES).await;
+    /// Charges `bytes`, unless the request has a charge.
+    async fn admit(&mut self, intake: &Intake, bytes: usize) -> Result<(), Ended> {
+        if self.charge.is_none() {
+            let admitted = timeout(STALL, intake.admit(bytes)).await;
+            self.charge = Some(admitted.map_err(|_| late("timed out waiting for memory"))?);
         }
-        self.charge = Some(intake.admit(STEP_BYTES).await);
-        self.since = Some(client.note_large_request());
+        Ok(())
     }
 
-    /// Ends if the client stalls within a large request while others wait for memory.
+    /// Charges the next step of a large request.
+    async fn step(&mut self, intake: &Intake, client: &Client) {
+        match &mut self.charge {
+            Some(charge) => intake.grow(charge, STEP_BYTES).await,
+            None => self.charge = Some(intake.admit(STEP_BYTES).await),
+        }
+        if self.since.is_none() {
+            self.since = Some(client.note_large_request());
+        }
+    }
+
+    fn shrink_to(&mut self, bytes: usize) {
+        if let Some(charge) = &mut self.charge {
+            charge.shrink_to(bytes);
+        }
+    }
+
+    /// Ends if the client stalls within a charged request while others wait for memory.
     async fn displaced(&self) {
         match &self.charge {
             Some(charge) => charge.account().displaced().await,

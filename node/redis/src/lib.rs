@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use node_base::config;
+use node_base::memory::{Account, Holder, Share};
 use node_base::metrics::ListenerLabel;
 use node_base::platform::{Listener, Stop};
 use node_base::tasks::Task;
@@ -20,7 +21,6 @@ use node_queues::Queues;
 use node_queues::keys::Keys;
 use node_queues::subjects::Subjects;
 use node_services::ListenerContext;
-use tokio::sync::Semaphore;
 
 mod client;
 mod commands;
@@ -75,14 +75,14 @@ pub async fn serve(handles: RedisHandles, config: config::Redis, listener: Box<d
         needs_log: false,
         stop_delay: std::time::Duration::ZERO,
     };
-    let steps = handles.cluster.config().limits.request_memory_bytes / transactions::PART_OF_ALL / input::STEP_BYTES;
+    let transactions = handles.cluster.memory.account(Share::Requests, Holder::Task("Redis transactions"));
     let shared = Arc::new(Shared {
         handles,
         config,
         block_entries: AtomicU64::new(BLOCK_ENTRIES),
         stats: stats::Stats::default(),
         running: transactions::Running::default(),
-        transaction_steps: Arc::new(Semaphore::new(steps)),
+        transactions,
     });
     let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
     let rejection =
@@ -98,8 +98,8 @@ pub struct Shared {
     block_entries: AtomicU64,
     stats: stats::Stats,
     running: transactions::Running,
-    /// The steps of the budget that transactions may still take.
-    transaction_steps: Arc<Semaphore>,
+    /// Holds the commands that wait for EXEC. In a connection's own account they would delay its next request.
+    transactions: Account,
 }
 
 impl Shared {

@@ -248,7 +248,7 @@ impl<'a> Pipeline<'a> {
             None => self.begin(Job::new(command, request.words, hold, read_at)).await,
             Some(transaction) => {
                 drop(hold);
-                match transaction.queue(self.client, command, request).await {
+                match transaction.queue(&self.client.shared, command, request).await {
                     Ok(()) => answer(self.client, Ok(Reply::Status("QUEUED"))).await,
                     Err(failure) => self.reject(failure).await,
                 }

@@ -5,20 +5,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use node_base::memory::{Charge, Share};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use node_base::memory::Charge;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use wire::resp::{Command, Request};
 
-use super::client::Client;
+use super::Shared;
 use super::failure::{Failure, Result};
-use super::input::STEP_BYTES;
 
 /// A transaction may hold 1/`PART` of the budget, and `FREE_BYTES` besides.
 const PART: usize = 8;
 /// All together may hold 1/`PART_OF_ALL`, since an idle client keeps its transaction for ever.
-pub const PART_OF_ALL: usize = 4;
+const PART_OF_ALL: usize = 4;
 const FREE_BYTES: usize = 16 << 10;
+const STEP_BYTES: usize = 128 << 10;
 /// How long a command waits for memory: other transactions may hold theirs for ever.
 const MEMORY_WITHIN: Duration = Duration::from_secs(10);
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -36,17 +36,15 @@ pub struct Transaction {
     /// A command was rejected, so none will run.
     pub is_spoiled: bool,
     bytes: usize,
-    steps: Vec<OwnedSemaphorePermit>,
-    /// In an account of its own, or the connection's next request would wait for the transaction to end.
     charge: Option<Charge>,
 }
 
 impl Transaction {
-    pub async fn queue(&mut self, client: &Client, command: &'static Command, request: Request) -> Result<()> {
+    pub async fn queue(&mut self, shared: &Shared, command: &'static Command, request: Request) -> Result<()> {
         if self.is_spoiled {
             return Ok(());
         }
-        let bytes_max = client.shared.config().limits.request_memory_bytes / PART;
+        let bytes_max = shared.config().limits.request_memory_bytes / PART;
         self.bytes += request.bytes + size_of::<Queued>();
         if self.bytes > bytes_max {
             return Err(Failure::err(format!(
@@ -54,23 +52,11 @@ impl Transaction {
             )));
         }
 
-        while self.bytes > FREE_BYTES + self.steps.len() * STEP_BYTES {
-            let bytes = (self.steps.len() + 1) * STEP_BYTES;
-            let charge = self.charge.get_or_insert_with(|| client.registered.account(Share::Requests).charge(0));
-            let step = async {
-                let permit = client.shared.transaction_steps.clone().acquire_owned().await.ok()?;
-                // Waiting in the share could give the transaction the overdraft, which it might never return.
-                while !charge.try_cover(bytes) {
-                    sleep(MEMORY_CHECK_INTERVAL).await;
-                }
-                Some(permit)
-            };
-            let full = || {
-                Failure::Refused(
-                    "OOM other clients are using all of this node's transaction memory: try again later".to_owned(),
-                )
-            };
-            self.steps.push(timeout(MEMORY_WITHIN, step).await.ok().flatten().ok_or_else(full)?);
+        if self.bytes > FREE_BYTES {
+            let bytes = (self.bytes - FREE_BYTES).next_multiple_of(STEP_BYTES);
+            let charge = self.charge.get_or_insert_with(|| shared.transactions.charge(0));
+            let full = "OOM other clients are using all of this node's transaction memory: try again later";
+            timeout(MEMORY_WITHIN, cover(charge, bytes)).await.map_err(|_| Failure::Refused(full.to_owned()))?;
         }
         // A slice would keep its whole read buffer.
         let words = request.words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
@@ -80,6 +66,18 @@ impl Transaction {
 
     pub fn spoil(&mut self) {
         *self = Self { is_spoiled: true, ..Self::default() };
+    }
+}
+
+/// Grows a transaction's charge to `bytes`. It polls, because a wait in the share could give the transaction the
+/// overdraft, which an idle client would never return.
+async fn cover(charge: &mut Charge, bytes: usize) {
+    while charge.bytes() < bytes {
+        let all = charge.account();
+        let has_room = all.held() - charge.bytes() + bytes <= all.capacity() / PART_OF_ALL;
+        if !has_room || !charge.try_cover(bytes) {
+            sleep(MEMORY_CHECK_INTERVAL).await;
+        }
     }
 }
 
@@ -118,5 +116,27 @@ impl Running {
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
         self.running.keys.send_modify(|all| drop(all.remove(&self.number)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node_base::config::Limits;
+    use node_base::memory::{Holder, Memory, Share};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn all_transactions_together_hold_a_quarter_of_the_share() {
+        let all = Memory::new(&Limits::default()).account(Share::Requests, Holder::Task("test"));
+        let bytes_max = all.capacity() / PART;
+        let [mut first, mut second, mut third] = [(); 3].map(|()| all.charge(0));
+        cover(&mut first, bytes_max).await;
+        cover(&mut second, bytes_max).await;
+        assert!(timeout(MEMORY_WITHIN, cover(&mut third, STEP_BYTES)).await.is_err());
+
+        drop(first);
+        cover(&mut third, STEP_BYTES).await;
+        assert_eq!(all.held(), bytes_max + STEP_BYTES);
     }
 }

@@ -53,6 +53,12 @@ impl Intake {
         charge
     }
 
+    /// Grows the charge of a request whose length was unknown when it was admitted. Cancel safe.
+    pub async fn grow(&self, charge: &mut Charge, bytes: usize) {
+        charge.grow(bytes).await;
+        self.turn.fetch_add(bytes, Relaxed);
+    }
+
     /// Waits until most of the turn is answered. A request that was larger than a turn is also followed by a rest.
     async fn give_way(&self) {
         self.account.until_at_most(TURN_BYTES / 8).await;
@@ -112,6 +118,16 @@ mod tests {
         assert!(at_once(&flood, 1 << 20).is_none());
         let _next = flood.admit(1 << 20).await;
         assert_eq!(Instant::now(), rest_until, "the wait that was given up has not skipped the rest");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_grows_beyond_a_turn_is_followed_by_a_rest() {
+        let (flood, rest_until) = beside_a_quiet_log();
+        let mut charge = flood.admit(64 << 10).await;
+        flood.grow(&mut charge, 1 << 20).await;
+        drop(charge);
+        let _next = flood.admit(64 << 10).await;
+        assert_eq!(Instant::now(), rest_until);
     }
 
     #[tokio::test(start_paused = true)]
