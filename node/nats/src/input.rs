@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture, join};
+use node_base::memory::{Charge, Share};
 use node_cluster::RegisteredConnection;
 use node_cluster::access::Rate;
 use node_cluster::listening::Upload;
@@ -25,10 +26,14 @@ use super::ping::Pings;
 use super::subscriber::{Event, Subscriber};
 use super::{api, publish, pull, push, trace};
 
-/// The buffer of a busy client, and the first of an idle one. A longer operation takes budget before it is read.
+/// The buffer of a busy client, and the first of an idle one.
 const BUFFER_BYTES: usize = 64 << 10;
 const FIRST_BYTES: usize = 4 << 10;
-/// How long such an operation may take to arrive.
+/// The largest buffer that is not charged.
+const FREE_BYTES: usize = 16 << 10;
+/// A client that sends nothing for this long gives its charged buffer back.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an operation that exceeds the buffer may take to arrive. It takes budget before it is read.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(30);
 const EARLIER: Duration = Duration::from_secs(1);
 const CONGESTED: Duration = Duration::from_millis(2);
@@ -42,6 +47,8 @@ pub struct Input<'a> {
     client: &'a Client,
     jobs: mpsc::UnboundedSender<BoxFuture<'a, ()>>,
     allowance: Allowance<'a>,
+    /// Covers the buffer of a busy client.
+    buffer: Charge,
     /// The budget of the long operation that is being read.
     held: Option<Held>,
     subscriptions: Subscriptions,
@@ -71,6 +78,7 @@ impl<'a> Input<'a> {
             client,
             jobs,
             allowance: Allowance::new(client, registered),
+            buffer: registered.account(Share::Requests).charge(0),
             held: None,
             subscriptions: BTreeMap::new(),
             has_subscribed: false,
@@ -94,6 +102,7 @@ impl<'a> Input<'a> {
         let mut upload = None;
         let mut pings = Pings::start();
         loop {
+            let may_shrink = bytes.is_empty() && self.buffer.bytes() > 0;
             let count = tokio::select! {
                 biased;
                 Some(event) = self.happened.recv() => {
@@ -109,6 +118,11 @@ impl<'a> Input<'a> {
                     self.client.output.put_line(ping.ok_or(STALE)?);
                     continue;
                 }
+                () = sleep(IDLE_TIMEOUT), if may_shrink => {
+                    bytes.shrink_to(FIRST_BYTES);
+                    self.buffer.shrink_to(0);
+                    continue;
+                }
             };
             if count == 0 {
                 return Ok(());
@@ -118,13 +132,17 @@ impl<'a> Input<'a> {
             let is_busy = bytes.len() == bytes.capacity();
             let (taken, needs) = self.take_all(&bytes).await?;
             bytes.drain(..taken);
-            if needs > BUFFER_BYTES && self.held.is_none() {
+            if is_busy || needs > FREE_BYTES {
+                self.charge_buffer();
+            }
+            let bytes_max = self.buffer.bytes().max(FREE_BYTES);
+            if needs > bytes_max && self.held.is_none() {
                 self.wait_for_quota().await;
                 self.held = Some(self.allowance.take(needs).await);
                 upload = Some(Upload::new(needs));
             } else if self.held.is_none() {
-                bytes.shrink_to(BUFFER_BYTES);
-                bytes.reserve_exact(needs.max(if is_busy { BUFFER_BYTES } else { 0 }).saturating_sub(bytes.len()));
+                bytes.shrink_to(bytes_max);
+                bytes.reserve_exact(needs.max(if is_busy { bytes_max } else { 0 }).saturating_sub(bytes.len()));
             }
 
             if std::mem::take(&mut self.is_congested) {
@@ -132,6 +150,14 @@ impl<'a> Input<'a> {
             } else if is_busy {
                 tokio::task::yield_now().await;
             }
+        }
+    }
+
+    /// Charges the buffer of a busy client, if that leaves three quarters of the share free for requests.
+    fn charge_buffer(&mut self) {
+        let account = self.buffer.account();
+        if self.buffer.bytes() == 0 && account.free() >= account.capacity() / 4 * 3 + BUFFER_BYTES {
+            self.buffer.add(BUFFER_BYTES);
         }
     }
 

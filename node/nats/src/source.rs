@@ -18,6 +18,8 @@ use super::json;
 
 /// The most bytes of one take.
 const TAKE_BYTES: usize = 1 << 20;
+/// The least bytes of one take while a quarter of the share is free, so that many concurrent pulls get whole batches.
+const TAKE_BYTES_MIN: usize = 64 << 10;
 /// If the next message does not fit into a round's memory, the round is repeated with so many times as much.
 const GROWTH: usize = 4;
 
@@ -239,7 +241,11 @@ impl<'a> Source<'a> {
             memory.grow(needed.min(whole)).await;
             memory
         } else {
-            account.take_some(TAKE_BYTES).await
+            let mut memory = account.take_some(TAKE_BYTES).await;
+            if memory.bytes() < TAKE_BYTES_MIN && account.free() > account.capacity() / 4 {
+                memory.try_cover(TAKE_BYTES_MIN);
+            }
+            memory
         };
 
         // A page of more than a second's worth would make long pauses.
