@@ -1,7 +1,5 @@
 //! Registers a handler for each request that `node_peer::rpc` declares. A service whose handlers need its private state
 //! registers them itself.
-use std::future::ready;
-
 use futures::FutureExt;
 use model::GroupId;
 use node_cluster::log::{Log, offset_gap, raw_scan_here};
@@ -44,7 +42,10 @@ fn add_node_handlers(node: &NodeHandles, handlers: &mut Handlers) {
     });
 
     let subjects = node.subjects.clone();
-    handlers.add::<ForwardSubjects>(move |from, batch| ready(Ok(subjects.receive(from, batch))).boxed());
+    handlers.add::<ForwardSubjects>(move |from, batch| {
+        let subjects = subjects.clone();
+        async move { Ok(subjects.receive(from, batch).await) }.boxed()
+    });
 }
 
 fn active_consumers(node: &NodeHandles, of: Option<GroupId>) -> Vec<ActiveConsumer> {

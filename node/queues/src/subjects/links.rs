@@ -17,7 +17,8 @@ use node_peer::rpc::requests::ForwardSubjects;
 use node_peer::rpc::subjects::{Interest, MemberLogin, Role, SHARDED, Taken};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, timeout};
 use wire::nats::Message;
 
 use super::Subjects;
@@ -37,6 +38,8 @@ const LOGINS_MAX: usize = 64 << 10;
 const CHECK: Duration = Duration::from_millis(250);
 /// How long a client waits for the other nodes to know its subscriptions.
 const SPREAD_WITHIN: Duration = Duration::from_millis(500);
+/// A large fan-out pauses only during this first part of a batch, since the sender's other messages wait behind it.
+const PAUSES_WITHIN: Duration = Duration::from_millis(250);
 
 /// A message, in the order of [`ForwardSubjects::messages`].
 type Fields<'a> = [&'a [u8]; 7];
@@ -259,9 +262,9 @@ impl Subjects {
         link.filled.notify_one();
     }
 
-    /// Takes a batch from another node.
+    /// Takes a batch from another node. While memory is short, the subscribers' connections get time to write.
     #[doc(hidden)]
-    pub fn receive(&self, from: NodeId, batch: ForwardSubjects) -> Taken {
+    pub async fn receive(&self, from: NodeId, batch: ForwardSubjects) -> Taken {
         let ForwardSubjects { is_whole, counts, mut logins, messages, streams, bytes } = batch;
         if messages.iter().flatten().map(|length| *length as usize).sum::<usize>() != bytes.len() {
             return Taken { knows_sender: false };
@@ -287,16 +290,27 @@ impl Subjects {
             });
         }
 
+        let began = Instant::now();
         let mut rest: &[u8] = &bytes;
         for (place, lengths) in messages.into_iter().enumerate() {
             let fields = lengths.map(|length| rest.split_off(..length as usize).unwrap_or_default());
-            if let [[], [], groups, _, _, channel, payload] = fields {
-                self.deliver_to_channel(ChannelMessage { channel, is_sharded: groups == SHARDED, payload }, |_| {});
-            } else if let Some(envelope) = envelope(fields) {
-                self.route(Envelope { stream: streams.get(&place).map(String::as_str), ..envelope });
+            match self.deliver_forwarded(fields, streams.get(&place).map(String::as_str)) {
+                Some(pause) if began.elapsed() < PAUSES_WITHIN => sleep(pause).await,
+                Some(_) => yield_now().await,
+                None => {}
             }
         }
         Taken { knows_sender: self.0.state.read().senders.contains(&from) }
+    }
+
+    /// Returns how long a publisher on this node would pause after the message.
+    fn deliver_forwarded(&self, fields: Fields<'_>, stream: Option<&str>) -> Option<Duration> {
+        if let [[], [], groups, _, _, channel, payload] = fields {
+            let message = ChannelMessage { channel, is_sharded: groups == SHARDED, payload };
+            let (_count, pause) = self.deliver_to_channel(message, |_| {});
+            return pause;
+        }
+        self.route(Envelope { stream, ..envelope(fields)? }).pause
     }
 }
 
