@@ -477,7 +477,7 @@ mod tests {
         let began = Instant::now();
         let sending = async {
             let sent = send(&mut socket, &mut response, &frozen).await;
-            response = Response::default();
+            drop(response);
             sent
         };
         let (sent, _charge) = tokio::join!(sending, healthy.take(BYTES));

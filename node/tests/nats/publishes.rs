@@ -21,7 +21,7 @@ async fn plain_messages_pass_the_publishes_to_a_stream_whose_majority_is_gone() 
     listener.flush().unwrap();
     join_all(nodes.drain(1..).map(|node| node.running.kill())).await;
 
-    // The small messages fill the connection's allowance, which the long ones then find full.
+    // About 3,600 small messages fill the connection's allowance, which the long ones then find full.
     for (count, bytes) in [(5_000, 100), (50, 100_000)] {
         let stored = Message::new("audit", &"x".repeat(bytes));
         (0..count).for_each(|_| publisher.publish(&stored));
@@ -33,7 +33,7 @@ async fn plain_messages_pass_the_publishes_to_a_stream_whose_majority_is_gone() 
         assert_eq!(listener.receive().unwrap().body.len(), bytes);
     }
     let refused = metric(&nodes[0], "flotilla_nats_refused_total");
-    assert!((2..5_000).contains(&refused), "the first publishes wait, but {refused} are refused");
+    assert!((2..2_500).contains(&refused), "the first publishes wait, but {refused} are refused");
 }
 
 #[tokio::test(flavor = "multi_thread")]
