@@ -199,7 +199,7 @@ fn advice(share: Share) -> &'static str {
         Share::Publishes => {
             "Check that these queues have a leader and a quorum. If they do, raise `limits.request_memory_bytes`."
         }
-        Share::Pushes => "Check the network to the nodes that the consumers of these logs are connected to.",
+        Share::Pushes => "Check the network to these nodes, and that dead-letter queues have a quorum.",
         Share::Appends => "Check that these logs have a quorum, and that the disks of their replicas are not slow.",
         Share::Forwarded | Share::Replication | Share::Snapshots => {
             "Check this node's disk, and its network to these nodes. If both are fast, raise \

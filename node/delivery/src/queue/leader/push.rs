@@ -25,6 +25,8 @@ const REATTACH: Duration = Duration::from_millis(500);
 pub(super) struct Sent {
     to: NodeId,
     request: Deliver,
+    /// The deliveries that the request contains.
+    deliveries: Vec<Outgoing>,
     missing: Vec<i64>,
     left: Vec<Outgoing>,
     _charge: Charge,
@@ -75,6 +77,7 @@ pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
     let mut batches = Vec::new();
     let mut places = BTreeMap::new();
     let mut sent = Vec::new();
+    let mut deliveries = Vec::new();
     let mut left = Vec::new();
     for outgoing in items {
         if let Some((first, batch)) = found.batches.get(&outgoing.offset) {
@@ -83,6 +86,7 @@ pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
                 batches.len() as u32 - 1
             });
             sent.push(item(&outgoing, part));
+            deliveries.push(outgoing);
         } else if outgoing.offset >= found.upto {
             left.push(outgoing);
         }
@@ -91,7 +95,7 @@ pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
     charge_found(&mut charge, &batches);
     let missing = found.missing;
     let request = Deliver { log: log.local.group(), attachment, push: number, items: sent, may_decline: true, batches };
-    again(log, Sent { to, request, missing, left, _charge: charge }).await
+    again(log, Sent { to, request, deliveries, missing, left, _charge: charge }).await
 }
 
 /// Makes one attempt to send a prepared push. Sleeps before returning `Outcome::Lost`, so the caller can retry at once.
@@ -102,7 +106,7 @@ pub(super) async fn again(log: Arc<ServedLog>, mut sent: Sent) -> Pushed {
     let answer = peers.start_request(to, sent.request.clone()).await;
     let outcome = match answer {
         Ok(Ok(paused)) => {
-            let mut unsent = declined(&sent.request.items, &paused);
+            let mut unsent = declined(&sent.deliveries, &paused);
             let receipt = Receipt {
                 paused: paused.iter().map(|one| one.consumer).collect(),
                 has_declined: !unsent.is_empty(),
@@ -127,12 +131,12 @@ pub(super) async fn again(log: Arc<ServedLog>, mut sent: Sent) -> Pushed {
 }
 
 /// Returns the deliveries of a push that the gateway has not kept, in their order.
-fn declined(items: &[Item], paused: &[PausedConsumer]) -> Vec<Outgoing> {
+fn declined(deliveries: &[Outgoing], paused: &[PausedConsumer]) -> Vec<Outgoing> {
     let mut accepted: BTreeMap<u64, u32> = paused.iter().map(|one| (one.consumer, one.accepted)).collect();
     let mut declined = Vec::new();
-    for &Item { consumer, offset, failures, redelivered, .. } in items {
-        match accepted.get_mut(&consumer) {
-            Some(0) => declined.push(Outgoing { consumer, offset, failures, redelivered }),
+    for outgoing in deliveries {
+        match accepted.get_mut(&outgoing.consumer) {
+            Some(0) => declined.push(*outgoing),
             Some(count) => *count -= 1,
             None => {}
         }

@@ -133,7 +133,7 @@ mod tests {
             }
 
             let Push { items, bytes_max, .. } = next_push(&mut deliveries).unwrap();
-            assert_eq!(items, [Outgoing { consumer: 1, offset: 1, failures: 0, redelivered: false }]);
+            assert!(matches!(items[..], [Outgoing { consumer: 1, offset: 1, failures: 0, redelivered: false, .. }]));
             assert_eq!(bytes_max, PUSH_BYTES_MIN);
         }
     }
