@@ -13,7 +13,7 @@ use model::GroupId;
 use model::controller::security::Operation;
 use model::planted::{self, Bug};
 use node_base::metrics::ApiLabel;
-use node_cluster::access::Read;
+use node_cluster::access::{Read, Write};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use wire::resp::{Command, Keys, Kind, Reply, Verb};
