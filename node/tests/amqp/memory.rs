@@ -54,6 +54,22 @@ async fn declined_messages_arrive_in_order_and_without_the_flag_although_none_is
 }
 
 #[tokio::test]
+async fn messages_that_need_several_pushes_arrive_in_the_order_of_their_priorities() {
+    let node = start().await;
+    let mut client = confirming(&node).await;
+    client.declare("jobs", rules(&[("x-max-priority", Value::I32(3))])).await;
+    for priority in 0..=3 {
+        let publish = basic::Publish { routing_key: short("jobs"), ..Default::default() };
+        let properties = Properties { priority: Some(priority), ..Properties::default() };
+        client.publish(publish, &properties, &vec![3 - priority; BODY_BYTES]).await;
+        assert!(matches!(client.method(1).await, Method::Basic(basic::Method::Ack(_))));
+    }
+
+    client.ask(1, basic::Consume { queue: short("jobs"), ..Default::default() }).await;
+    assert_receives_in_order(&mut client, 4).await;
+}
+
+#[tokio::test]
 async fn a_stream_consumer_reads_again_what_did_not_fit() {
     let node = start_with(with_little_memory).await;
     let mut client = confirming(&node).await;

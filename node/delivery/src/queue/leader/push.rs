@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use super::ServedLog;
 use super::deliveries::{Outgoing, Push, Receipt};
 use crate::push_memory::charge_found;
+use crate::records::Found;
 
 /// The delay before resending a push that the gateway rejected, which gives the gateway time to attach again.
 const REATTACH: Duration = Duration::from_millis(500);
@@ -60,25 +61,21 @@ pub(super) fn item(outgoing: &Outgoing, part: u32) -> Item {
 
 /// Reads the records of `push`, up to its byte limit, and makes the first attempt to send them to the gateway.
 pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
-    let Push { to, attachment, number, items, bytes_max } = push;
+    let Push { to, attachment, number, mut items, bytes_max } = push;
     let mut charge = log.context.push_memory().reserve(Holder::Node(to)).await;
-    let mut offsets: Vec<i64> = items.iter().map(|item| item.offset).collect();
-    offsets.sort_unstable();
-    let found = match log.context.records().records(&log.local, &offsets, bytes_max).await {
-        Ok(found) => found,
-        Err(error) => {
-            tracing::debug!(group = log.local.group().0, %error, "failed to read messages for delivery; retrying");
-            drop(charge);
-            sleep(Retry::STANDARD.delay()).await;
-            let outcome = Outcome::Taken(Receipt::default());
-            return Pushed { to, attachment, missing: Vec::new(), left: items, outcome };
-        }
+    let Some((found, count)) = read_first(&log, &items, bytes_max).await else {
+        drop(charge);
+        sleep(Retry::STANDARD.delay()).await;
+        let outcome = Outcome::Taken(Receipt::default());
+        return Pushed { to, attachment, missing: Vec::new(), left: items, outcome };
     };
+    let mut left = items.split_off(count);
+    left.retain(|outgoing| !found.missing.contains(&outgoing.offset));
+
     let mut batches = Vec::new();
     let mut places = BTreeMap::new();
     let mut sent = Vec::new();
     let mut deliveries = Vec::new();
-    let mut left = Vec::new();
     for outgoing in items {
         if let Some((first, batch)) = found.batches.get(&outgoing.offset) {
             let part = *places.entry(*first).or_insert_with(|| {
@@ -87,8 +84,6 @@ pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
             });
             sent.push(item(&outgoing, part));
             deliveries.push(outgoing);
-        } else if outgoing.offset >= found.upto {
-            left.push(outgoing);
         }
     }
     log.local.traffic().note_fetched(&batches, sent.len());
@@ -96,6 +91,31 @@ pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
     let missing = found.missing;
     let request = Deliver { log: log.local.group(), attachment, push: number, items: sent, may_decline: true, batches };
     again(log, Sent { to, request, deliveries, missing, left, _charge: charge }).await
+}
+
+/// Reads about `bytes_max` of the records of `items`, and returns how many of the first items the read has covered.
+///
+/// A read goes by offset, but priorities and redeliveries put `items` into another order, which the consumers must see.
+/// A read that has spent most of its bytes on later items is therefore repeated with fewer items.
+async fn read_first(log: &ServedLog, mut items: &[Outgoing], bytes_max: usize) -> Option<(Found, usize)> {
+    loop {
+        let mut offsets: Vec<i64> = items.iter().map(|item| item.offset).collect();
+        offsets.sort_unstable();
+        let found = match log.context.records().records(&log.local, &offsets, bytes_max).await {
+            Ok(found) => found,
+            Err(error) => {
+                tracing::debug!(group = log.local.group().0, %error, "failed to read messages for delivery; retrying");
+                return None;
+            }
+        };
+
+        let covered = offsets.partition_point(|offset| *offset < found.upto);
+        let leading = items.iter().take_while(|item| item.offset < found.upto).count();
+        if 2 * leading >= covered {
+            return Some((found, leading));
+        }
+        items = &items[..covered.min(items.len() / 2)];
+    }
 }
 
 /// Makes one attempt to send a prepared push. Sleeps before returning `Outcome::Lost`, so the caller can retry at once.
