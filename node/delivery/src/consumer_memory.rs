@@ -261,9 +261,11 @@ pub(crate) mod tests {
     async fn a_message_above_the_share_gets_a_reservation_that_expires() {
         let memory = Memory::new(&Limits { request_memory_bytes: 1 << 10, ..Limits::default() });
         let consumer = ConsumerMemory::new(accounts(&memory));
-        assert!(offer(&consumer, 1, BYTES).is_empty() && catches_up(&consumer));
-        assert_eq!(offer(&consumer, 2, BYTES).len(), 1);
+        let frozen = freeze(&memory, 1);
+        assert!(offer(&consumer, 1, BYTES).is_empty() && !catches_up(&consumer));
 
+        drop(frozen);
+        assert_eq!(offer(&consumer, 2, BYTES).len(), 1);
         assert!(catches_up(&consumer));
         assert!(memory.usage(Share::Responses).used > BYTES);
         assert!(timeout(2 * RESERVATION_TIMEOUT, consumer.until_paused()).await.is_err());

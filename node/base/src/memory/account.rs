@@ -128,26 +128,21 @@ impl Account {
     }
 
     /// Waits for memory for one message that may be held for ever, such as a delivery to a consumer that cannot be
-    /// displaced. Only a message above half of the share can get the overdraft. Unless the holder `is_responsive`, it
-    /// leaves a quarter of the share to the others. The account's own charges do not count, so the caller bounds them.
+    /// displaced. It never gets the overdraft, so a message above half of the share waits only for that half. Unless
+    /// the holder `is_responsive`, it leaves a quarter of the share to the others. The account's own charges do not
+    /// count, so the caller bounds them.
     pub async fn take_lasting(&self, bytes: usize, is_responsive: bool) -> Charge {
-        self.take_as(bytes, || self.lasting_need(bytes, is_responsive)).await
+        let mut charge = self.take_as(bytes.min(self.capacity() / 2), || lasting_need(is_responsive)).await;
+        charge.add(bytes - charge.bytes());
+        charge
     }
 
-    /// Like [`Self::take_lasting`], but does not wait, and never uses the overdraft.
+    /// Like [`Self::take_lasting`], but does not wait.
     pub fn try_take_lasting(&self, bytes: usize, is_responsive: bool) -> Option<Charge> {
-        let need = self.lasting_need(bytes, is_responsive);
-        self.0.pool.try_take(&self.0.balance, bytes, need).map(|bytes| self.hold(bytes))
-    }
-
-    fn lasting_need(&self, bytes: usize, is_responsive: bool) -> Need {
-        if bytes > self.capacity() / 2 {
-            Need::Essential
-        } else if is_responsive {
-            Need::Lasting
-        } else {
-            Need::Doubtful
-        }
+        let asked = bytes.min(self.capacity() / 2);
+        let mut charge = self.hold(self.0.pool.try_take(&self.0.balance, asked, lasting_need(is_responsive))?);
+        charge.add(bytes - asked);
+        Some(charge)
     }
 
     /// Counts bytes that exist already, without asking. The caller must bound them, usually by [`Self::room`].
@@ -202,6 +197,10 @@ impl Account {
     fn hold(&self, bytes: Bytes) -> Charge {
         Charge { account: self.clone(), bytes, growing_since: None }
     }
+}
+
+fn lasting_need(is_responsive: bool) -> Need {
+    if is_responsive { Need::Lasting } else { Need::Doubtful }
 }
 
 impl Drop for Registered {

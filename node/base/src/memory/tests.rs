@@ -241,5 +241,10 @@ async fn lasting_charges_leave_room_for_responsive_holders_and_never_take_the_ov
     assert_eq!((doubtful.len(), responsive.len()), (48, 8));
 
     assert!(account.sibling().try_take_lasting(1 << 10, false).is_some());
-    assert!(at_once(account.sibling().take_lasting(100 * MIB, false)).is_some());
+    assert!(at_once(account.sibling().take_lasting(100 * MIB, true)).is_none());
+
+    drop((doubtful, responsive));
+    let largest = at_once(account.take_lasting(100 * MIB, false)).expect("the share is empty");
+    assert_eq!(largest.bytes(), 100 * MIB);
+    assert!(at_once(account.sibling().take_lasting(100 * MIB, true)).is_none());
 }
