@@ -10,7 +10,7 @@ use node_base::memory::Account;
 use node_cluster::listening::{WriteBuffer, WriteError};
 use node_delivery::ConsumerAccounts;
 use tokio::io::AsyncWrite;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use wire::amqp::method::basic;
 use wire::amqp::{ContentHeader, Method, RawProperties, frame};
 
@@ -19,6 +19,8 @@ const DELIVERIES_BYTES_MAX: usize = 1 << 20;
 /// The range of the unwritten bytes at which a client's frames are no longer read.
 const ANSWERS_BYTES_MIN: usize = 16 << 10;
 const ANSWERS_BYTES_MAX: usize = 8 << 20;
+/// How often a wait for the client checks whether the connection's part of the budget has changed.
+const PART_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The frames to be written.
 pub struct Output {
@@ -122,7 +124,7 @@ impl Output {
 
     /// Waits until a message may be put that no consumer's accounts have admitted. Cancel safe.
     pub async fn room_in_budget(&self) {
-        self.account.until_at_most(self.account.part() / 2).await;
+        while timeout(PART_CHECK_INTERVAL, self.account.until_at_most(self.account.part() / 2)).await.is_err() {}
     }
 
     /// Waits until the buffer is small enough for the client's frames to be read again. A shortage of memory does not

@@ -4,9 +4,15 @@
 //! too. It is *behind* above half of that part, and then pauses. Messages that do not fit are *declined*: they stay in
 //! their log. A consumer that is not behind may take one message of any size, as soon as the share has room for it.
 //!
-//! A frozen client looks healthy until the kernel's buffers are full. The last of the share is therefore kept for
-//! *responsive* consumers: those that are new, or have settled a message since their last delivery.
+//! A frozen client looks healthy until the kernel's buffers are full, and then keeps its last message. Such clients can
+//! fill three quarters of the share. The rest is kept for these consumers, in this order:
+//!
+//! 1. *Responsive* consumers, which have settled a message since their last delivery.
+//! 2. The consumer that has its log's *turn*. The turn passes on once the client has read the message, so consumers
+//!    that acknowledge automatically or in batches continue, and the frozen consumers of a log get only one message.
+//! 3. New consumers, for their first message.
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
@@ -14,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use node_base::memory::{Account, Charge};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::time::timeout;
 
 use crate::types::{ConsumerAccounts, Delivered};
@@ -23,9 +29,20 @@ use crate::types::{ConsumerAccounts, Delivered};
 const MESSAGE_BYTES: usize = 128;
 /// How long memory stays reserved for a declined message, plus a second for each MiB. The message may never come again.
 const RESERVATION_TIMEOUT: Duration = Duration::from_millis(500);
+/// How often a consumer that is behind checks whether its part of the share has changed.
+const PART_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// What a consumer with the turn, and a new consumer, leave to those that come before them, in 32nds of the share.
+const TURN_MARGIN: usize = 2;
+const NEW_MARGIN: usize = 3;
+
+/// Shared by the consumers of one log on this node.
+pub(crate) type Turns = Arc<tokio::sync::Mutex<()>>;
 
 pub(crate) struct ConsumerMemory {
     accounts: ConsumerAccounts,
+    turns: Turns,
+    turn: Mutex<Option<OwnedMutexGuard<()>>>,
+    is_new: AtomicBool,
     is_responsive: AtomicBool,
     responded: Notify,
     paused: Notify,
@@ -65,10 +82,13 @@ impl AsRef<[u8]> for ChargedBatch {
 }
 
 impl ConsumerMemory {
-    pub(crate) fn new(accounts: ConsumerAccounts) -> Self {
+    pub(crate) fn new(accounts: ConsumerAccounts, turns: Turns) -> Self {
         Self {
             accounts,
-            is_responsive: AtomicBool::new(true),
+            turns,
+            turn: Mutex::default(),
+            is_new: AtomicBool::new(true),
+            is_responsive: AtomicBool::new(false),
             responded: Notify::new(),
             paused: Notify::new(),
             declined_bytes: AtomicUsize::new(0),
@@ -80,6 +100,7 @@ impl ConsumerMemory {
     /// last of the remaining messages.
     pub(crate) fn admit(&self, messages: &mut Vec<Delivered>, offer: Offer) -> Admission {
         let reserved = self.reserved.lock().take();
+        let turn = self.turn.lock().take();
         let Some(first_bytes) = messages.first().map(size) else { return Admission::default() };
         let reserved = reserved.filter(|charge| charge.bytes() >= first_bytes);
 
@@ -91,7 +112,7 @@ impl ConsumerMemory {
 
         let (count, charge) = match fitting(messages, room) {
             (0, _) if reserved.is_some() => (1, reserved),
-            (0, _) if held <= part / 2 => (1, waiting.try_take_lasting(first_bytes, self.is_responsive.load(Relaxed))),
+            (0, _) if held <= part / 2 => (1, self.try_take_one(first_bytes)),
             (0, _) => (0, None),
             (count, bytes) => (count, Some(waiting.charge(bytes))),
         };
@@ -102,12 +123,43 @@ impl ConsumerMemory {
 
         let charged = charge.as_ref().map_or(0, Charge::bytes);
         if let Some(charge) = charge {
+            self.is_new.store(false, Relaxed);
             self.is_responsive.store(false, Relaxed);
             // A message that has to wait must not keep the rest of its push or page in memory.
             attach(messages, charge, !declined.is_empty() || (offer.is_shared && backlog > 0));
         }
         let declined_from = declined.first().map(|message| message.offset);
-        Admission { declined_from, must_pause: declined_from.is_some() || held + charged > part / 2 }
+        let must_pause = declined_from.is_some() || held + charged > part / 2;
+        if must_pause {
+            *self.turn.lock() = turn;
+        }
+        Admission { declined_from, must_pause }
+    }
+
+    /// Takes the memory for one message that does not fit into the consumer's part.
+    fn try_take_one(&self, bytes: usize) -> Option<Charge> {
+        let waiting = &self.accounts.waiting;
+        let charge = waiting.try_take_lasting(bytes, self.is_responsive.load(Relaxed));
+        if charge.is_some() || !self.is_new.load(Relaxed) {
+            return charge;
+        }
+
+        let mut charge = waiting.try_take_lasting(self.with_margin(bytes, NEW_MARGIN), true)?;
+        charge.shrink_to(bytes);
+        Some(charge)
+    }
+
+    /// Waits for the log's turn, and then for the memory for one message.
+    async fn take_in_turn(&self, bytes: usize) -> Charge {
+        let turn = self.turns.clone().lock_owned().await;
+        let mut charge = self.accounts.waiting.take_lasting(self.with_margin(bytes, TURN_MARGIN), true).await;
+        charge.shrink_to(bytes);
+        *self.turn.lock() = Some(turn);
+        charge
+    }
+
+    fn with_margin(&self, bytes: usize, margin: usize) -> usize {
+        bytes + self.accounts.waiting.capacity() / 32 * margin
     }
 
     pub(crate) fn note_settlement(&self) {
@@ -121,32 +173,26 @@ impl ConsumerMemory {
         self.paused.notify_one();
     }
 
-    /// Waits for the next pause. Meanwhile, gives up a reservation that no message uses in time.
+    /// Waits for the next pause. Meanwhile, gives up a reservation and a turn that no message uses in time.
     pub(crate) async fn until_paused(&self) {
-        let reserved_bytes = self.reserved.lock().as_ref().map(Charge::bytes);
-        if let Some(bytes) = reserved_bytes {
-            let limit = RESERVATION_TIMEOUT + Duration::from_secs((bytes >> 20) as u64);
-            if timeout(limit, self.paused.notified()).await.is_ok() {
-                return;
-            }
+        let reserved_bytes = self.reserved.lock().as_ref().map_or(0, Charge::bytes);
+        let limit = RESERVATION_TIMEOUT + Duration::from_secs((reserved_bytes >> 20) as u64);
+        if timeout(limit, self.paused.notified()).await.is_err() {
             self.cancel_reservation();
+            self.paused.notified().await;
         }
-        self.paused.notified().await;
     }
 
     pub(crate) fn cancel_reservation(&self) {
         *self.reserved.lock() = None;
+        *self.turn.lock() = None;
     }
 
     /// Waits until the client has read most of its messages, and then reserves memory for the first declined one.
     pub(crate) async fn catch_up(&self) {
-        self.cancel_reservation();
-        let ConsumerAccounts { waiting, output, .. } = &self.accounts;
-        let part = waiting.part();
-        waiting.until_at_most(part / 8).await;
-        if let Some(output) = output {
-            output.until_at_most(part / 3).await;
-        }
+        *self.reserved.lock() = None;
+        while timeout(PART_CHECK_INTERVAL, self.until_read()).await.is_err() {}
+        *self.turn.lock() = None;
 
         let bytes = self.declined_bytes.swap(0, Relaxed);
         if bytes == 0 {
@@ -157,11 +203,21 @@ impl ConsumerMemory {
             let is_responsive = self.is_responsive.load(Relaxed);
             tokio::select! {
                 biased;
-                charge = waiting.take_lasting(bytes, is_responsive) => break charge,
+                charge = self.accounts.waiting.take_lasting(bytes, is_responsive) => break charge,
+                charge = self.take_in_turn(bytes), if !is_responsive => break charge,
                 () = responded, if !is_responsive => {}
             }
         };
         *self.reserved.lock() = Some(charge);
+    }
+
+    async fn until_read(&self) {
+        let ConsumerAccounts { waiting, output, .. } = &self.accounts;
+        let part = waiting.part();
+        waiting.until_at_most(part / 8).await;
+        if let Some(output) = output {
+            output.until_at_most(part / 3).await;
+        }
     }
 }
 
@@ -211,9 +267,10 @@ pub(crate) mod tests {
     const OFFER: Offer = Offer { may_decline: true, is_shared: false };
     const BYTES: usize = 200_000;
 
-    pub(crate) fn accounts(memory: &Memory) -> ConsumerAccounts {
+    pub(crate) fn consumer_of(memory: &Memory, log: &Turns) -> ConsumerMemory {
         let waiting = memory.account(Share::Responses, Holder::Connection(1));
-        ConsumerAccounts { output: Some(waiting.sibling()), waiting, acknowledges: true }
+        let accounts = ConsumerAccounts { output: Some(waiting.sibling()), waiting, acknowledges: true };
+        ConsumerMemory::new(accounts, log.clone())
     }
 
     /// Offers `count` messages, and returns the accepted ones.
@@ -231,7 +288,7 @@ pub(crate) mod tests {
 
     /// Returns the messages of consumers that have received one message before, and then stop reading.
     fn freeze(memory: &Memory, count: usize) -> Vec<Vec<Delivered>> {
-        let consumers = Vec::from_iter((0..count).map(|_| ConsumerMemory::new(accounts(memory))));
+        let consumers = Vec::from_iter((0..count).map(|_| consumer_of(memory, &Turns::default())));
         for consumer in &consumers {
             assert_eq!(offer(consumer, 1, 100).len(), 1);
         }
@@ -244,7 +301,9 @@ pub(crate) mod tests {
         let frozen = freeze(&memory, 1_000);
         assert!(memory.usage(Share::Responses).used <= 48 << 20);
 
-        let healthy = ConsumerMemory::new(accounts(&memory));
+        let log = Turns::default();
+        let _turn_of_a_frozen_consumer = log.try_lock().unwrap();
+        let healthy = consumer_of(&memory, &log);
         assert_eq!(offer(&healthy, 2, BYTES).len(), 1);
         assert!(!catches_up(&healthy));
         assert_eq!(offer(&healthy, 1, 100).len(), 1);
@@ -257,10 +316,33 @@ pub(crate) mod tests {
         assert_eq!(memory.usage(Share::Responses).used, 0);
     }
 
+    #[tokio::test]
+    async fn consumers_that_freeze_at_once_leave_room_for_those_of_another_log_that_never_acknowledge() {
+        let memory = Memory::new(&Limits::default());
+        let [stalled_log, healthy_log] = [(); 2].map(|()| Turns::default());
+        let frozen = Vec::from_iter((0..1_000).map(|_| consumer_of(&memory, &stalled_log)));
+        let mut unread = Vec::new();
+        for consumer in &frozen {
+            unread.push(offer(consumer, 50, BYTES));
+            if catches_up(consumer) {
+                unread.push(offer(consumer, 50, BYTES));
+            }
+        }
+        assert!(memory.usage(Share::Responses).used < 51 << 20);
+
+        let [first, second] = [(); 2].map(|()| consumer_of(&memory, &healthy_log));
+        for consumer in [&first, &second, &first] {
+            assert!(offer(consumer, 1, BYTES).is_empty() && catches_up(consumer));
+            assert_eq!(offer(consumer, 1, BYTES).len(), 1);
+            assert!(healthy_log.try_lock().is_err());
+            assert!(catches_up(consumer));
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_message_above_the_share_gets_a_reservation_that_expires() {
         let memory = Memory::new(&Limits { request_memory_bytes: 1 << 10, ..Limits::default() });
-        let consumer = ConsumerMemory::new(accounts(&memory));
+        let consumer = consumer_of(&memory, &Turns::default());
         let frozen = freeze(&memory, 1);
         assert!(offer(&consumer, 1, BYTES).is_empty() && !catches_up(&consumer));
 
@@ -274,9 +356,8 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_consumer_waits_for_the_unsent_bytes_of_its_connection() {
-        let accounts = accounts(&Memory::new(&Limits::default()));
-        let unsent = accounts.output.as_ref().unwrap().charge(4 << 20);
-        let consumer = ConsumerMemory::new(accounts);
+        let consumer = consumer_of(&Memory::new(&Limits::default()), &Turns::default());
+        let unsent = consumer.accounts.output.as_ref().unwrap().charge(4 << 20);
         assert!(offer(&consumer, 1, 100).is_empty() && !catches_up(&consumer));
         drop(unsent);
         assert!(catches_up(&consumer));

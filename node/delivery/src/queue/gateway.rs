@@ -30,8 +30,9 @@ use tokio::time::timeout;
 
 pub use self::link::Subscription;
 pub(crate) use self::link::{BACKOFF, Link};
+use crate::consumer_memory::ConsumerMemory;
 use crate::context::DeliveryContext;
-use crate::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
+use crate::types::{ConsumeError, ConsumerAccounts, ConsumerSpec, Delivered, Events, Message, PublishError};
 
 /// How long a publish with a confirm waits for a leader, and how long a small publish waits for the leader's response.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -153,6 +154,11 @@ impl QueueGateway {
             Ok(subscription)
         };
         timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
+    }
+
+    /// Creates the memory of a consumer that reads the log of `queue` without its cursor.
+    pub(crate) fn consumer_memory(&self, queue: &Arc<Queue>, accounts: ConsumerAccounts) -> Arc<ConsumerMemory> {
+        self.link(queue).consumer_memory(accounts)
     }
 
     /// Fetches one message (`basic.get`). Returns `None` if no message is ready.

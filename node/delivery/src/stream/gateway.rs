@@ -132,6 +132,10 @@ impl StreamGateway {
         &self.0.context
     }
 
+    pub(super) fn queues(&self) -> &QueueGateway {
+        &self.0.queues
+    }
+
     /// Appends a record (XADD, JetStream publish). The future yields the record's position once it is committed.
     ///
     /// The record is queued before this method returns, so records keep the order of the calls. Dropping the future

@@ -115,7 +115,7 @@ impl StreamGateway {
         };
 
         let (grant, credit) = watch::channel(Credit { limit: spec.credit, settled: 0, is_retired: false });
-        let memory = Arc::new(ConsumerMemory::new(spec.accounts));
+        let memory = self.queues().consumer_memory(queue, spec.accounts);
         let subscription = StreamSubscription {
             gateway: self.clone(),
             stream,

@@ -114,7 +114,8 @@ impl Replies {
 
         let bytes = batch.len().max(REPLY_BYTES);
         let charge = match slot.account.held() {
-            0..BURST_BYTES => slot.account.try_take_lasting(bytes, false),
+            0 => slot.account.try_take_lasting(bytes, true),
+            1..BURST_BYTES => slot.account.try_take_lasting(bytes, false),
             _ => slot.account.try_take(bytes),
         };
         let Some(charge) = charge else { return ReplyOutcome::Full };

@@ -71,7 +71,7 @@ impl Consumer {
             held: BTreeMap::new(),
             paused: false,
             answer_delay: AnswerDelay::None,
-            memory: spec.accounts.clone().map(|accounts| Arc::new(ConsumerMemory::new(accounts))),
+            memory: None,
             events,
             joined: Some(joined),
             signals: ConsumerSignals::default(),

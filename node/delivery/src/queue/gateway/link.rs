@@ -27,8 +27,11 @@ use tokio::sync::{Notify, mpsc, oneshot};
 pub use self::subscription::Subscription;
 use self::subscription::pump;
 use super::state::{GetOutcome, Published, QueuedPublish, State};
+use crate::consumer_memory::{ConsumerMemory, Turns};
 use crate::context::DeliveryContext;
-use crate::types::{AnswerDelay, ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
+use crate::types::{
+    AnswerDelay, ConsumeError, ConsumerAccounts, ConsumerSpec, Events, Message, MessagesLost, PublishError,
+};
 
 /// The backoff between attempts to reach a leader. It starts short, because a new queue has a leader within
 /// milliseconds.
@@ -46,6 +49,7 @@ pub(crate) struct Link {
     pub(super) account: Account,
     /// Held by the one publish that waits for the account, so that small messages cannot starve a large one.
     pub(super) turn: tokio::sync::Mutex<()>,
+    consumer_turns: Turns,
 }
 
 impl Link {
@@ -61,6 +65,7 @@ impl Link {
             progress: Notify::new(),
             account,
             turn: tokio::sync::Mutex::default(),
+            consumer_turns: Turns::default(),
         })
     }
 
@@ -89,11 +94,20 @@ impl Link {
     ) -> Result<(Subscription, oneshot::Receiver<Result<(), ConsumeError>>), ConsumeError> {
         let (waiting, taken) = mpsc::unbounded_channel();
         let (responder, joined) = oneshot::channel();
-        let (consumer, memory) = self.change(|state| {
-            if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.join(spec, waiting, responder)) }
+        let memory = spec.accounts.clone().map(|accounts| self.consumer_memory(accounts));
+        let consumer = self.change(|state| {
+            if state.is_over() {
+                Err(ConsumeError::NotFound)
+            } else {
+                Ok(state.join(spec, memory.clone(), waiting, responder))
+            }
         })?;
         self.context.work("consumer events", pump(taken, events, memory, Arc::downgrade(self), consumer));
         Ok((Subscription::new(self.clone(), consumer), joined))
+    }
+
+    pub(super) fn consumer_memory(&self, accounts: ConsumerAccounts) -> Arc<ConsumerMemory> {
+        Arc::new(ConsumerMemory::new(accounts, self.consumer_turns.clone()))
     }
 
     pub(super) fn get(self: &Arc<Self>) -> Result<(Subscription, oneshot::Receiver<GetOutcome>), ConsumeError> {

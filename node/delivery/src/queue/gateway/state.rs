@@ -222,16 +222,19 @@ impl State {
         Attachment { session, number: self.attachment.number }
     }
 
-    /// Adds a consumer. Returns its number, and its memory if it has accounts.
+    /// Adds a consumer. Returns its number.
     pub(super) fn join(
         &mut self,
         spec: &ConsumerSpec,
+        memory: Option<Arc<ConsumerMemory>>,
         events: mpsc::UnboundedSender<QueueEvent>,
         joined: oneshot::Sender<Result<(), ConsumeError>>,
-    ) -> (u64, Option<Arc<ConsumerMemory>>) {
-        let number = self.add(Consumer::new(spec, events, joined));
+    ) -> u64 {
+        let mut consumer = Consumer::new(spec, events, joined);
+        consumer.memory = memory;
+        let number = self.add(consumer);
         self.changed.insert(number);
-        (number, self.consumers[&number].memory.clone())
+        number
     }
 
     /// Queues a `basic.get`. Returns the number of the consumer entry that will hold the message.

@@ -6,14 +6,14 @@ use node_base::memory::Memory;
 use node_peer::rpc::queues::Hold;
 
 use super::*;
-use crate::consumer_memory::tests::accounts;
+use crate::consumer_memory::tests::consumer_of;
 
 /// Returns a link state with one consumer that holds offset 7, and that consumer's number.
 fn holding() -> (State, u64) {
     let mut state = State::default();
     state.attach(NodeId(1), 1);
     let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
-    let (number, _memory) = state.join(&spec, mpsc::unbounded_channel().0, oneshot::channel().0);
+    let number = state.join(&spec, None, mpsc::unbounded_channel().0, oneshot::channel().0);
     assert_eq!(state.take_changes().0.len(), 1);
     let item = Item { consumer: number, offset: 7, failures: 0, redelivered: false, part: 0 };
     assert!(state.hold(&item, &Bytes::new()).is_some());
@@ -50,7 +50,7 @@ fn a_rejection_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_
     state.synced(&SyncReport { consumers: vec![number], ..report(1) }, &BTreeMap::from([(number, 1)]));
     let mut lost = state.watch_loss(number);
     let (joined, mut outcome) = oneshot::channel();
-    let (late, _memory) = state.join(&ConsumerSpec::default(), mpsc::unbounded_channel().0, joined);
+    let late = state.join(&ConsumerSpec::default(), None, mpsc::unbounded_channel().0, joined);
     assert!(!state.refused(&[late], "jobs"));
     assert_eq!(outcome.try_recv(), Ok(Err(ConsumeError::Exclusive)));
     assert!(state.refused(&[number], "jobs"));
@@ -80,7 +80,7 @@ fn a_void_delivery_is_neither_reported_nor_settled() {
     let item = Item { consumer: number, offset: 8, failures: 0, redelivered: false, part: 0 };
     state.hold(&item, &Bytes::new());
     let mut lost = state.watch_loss(number);
-    let (idle, _memory) = state.join(&ConsumerSpec::default(), mpsc::unbounded_channel().0, oneshot::channel().0);
+    let idle = state.join(&ConsumerSpec::default(), None, mpsc::unbounded_channel().0, oneshot::channel().0);
     let awaited = state.settle_awaited(number, 7, Verdict::Accept).expect("the consumer is known");
     let in_flight = state.take_settlements();
 
@@ -211,10 +211,10 @@ fn a_push_beyond_the_memory_of_its_consumer_is_declined_unless_the_leader_cannot
     for (may_decline, accepted) in [(true, 3), (false, 6)] {
         let mut state = State::default();
         state.attach(NodeId(1), 1);
-        let accounts = Some(accounts(&Memory::new(&Limits::default())));
-        let spec = ConsumerSpec { credit: 9, accounts, ..ConsumerSpec::default() };
+        let memory = Arc::new(consumer_of(&Memory::new(&Limits::default()), &Arc::default()));
+        let spec = ConsumerSpec { credit: 9, ..ConsumerSpec::default() };
         let (events, _received) = mpsc::unbounded_channel();
-        let (consumer, _memory) = state.join(&spec, events, oneshot::channel().0);
+        let consumer = state.join(&spec, Some(memory), events, oneshot::channel().0);
 
         let items = (0..6).map(|offset| Item { consumer, offset, failures: 0, redelivered: false, part: 0 }).collect();
         let batches = vec![Bytes::from(vec![0; 1 << 20])];
