@@ -160,6 +160,8 @@ impl StreamSubscription {
             true = context.deleted(&queue) => Err(StreamError::Deleted),
             ended = self.deliver() => ended,
         };
+        // The handle of a canceled consumer keeps the memory's state until all deliveries are settled.
+        self.memory.cancel_reservation();
 
         if let Err(error) = ended {
             let _gone = self.events.send(QueueEvent::Cancelled(error.to_string())).await;
