@@ -92,23 +92,15 @@ fn configs(topic: &str) -> Vec<(&'static str, String)> {
     configs
 }
 
-/// All clients of a run, from the first topic to the last read.
-pub async fn run(
+/// Starts the workloads that create their own logs.
+fn spawn_before_topics(
     seed: u64,
-    nodes: u32,
-    workloads: Workloads,
-    calls: ServiceCalls,
-    history: SharedHistory,
-) -> turmoil::Result {
+    workloads: &Workloads,
+    calls: &ServiceCalls,
+    history: &SharedHistory,
+    tasks: &mut JoinSet<()>,
+) {
     let has = |workload: Workload| workloads.contains(&workload);
-    if has(Workload::Logins) {
-        logins::prepare(&history).await;
-    }
-    let mut tasks = JoinSet::new();
-    if has(Workload::Transactions) || has(Workload::Shares) {
-        // The shards become the first partitions, at which the nemesis aims.
-        groups::prepare(nodes).await;
-    }
     if has(Workload::Transactions) {
         tasks.spawn_local(transactions::run(seed, history.clone()));
     }
@@ -128,6 +120,26 @@ pub async fn run(
             tasks.spawn_local(nats::ttls::run(seed, history.clone()));
         }
     }
+}
+
+/// All clients of a run, from the first topic to the last read.
+pub async fn run(
+    seed: u64,
+    nodes: u32,
+    workloads: Workloads,
+    calls: ServiceCalls,
+    history: SharedHistory,
+) -> turmoil::Result {
+    let has = |workload: Workload| workloads.contains(&workload);
+    if has(Workload::Logins) {
+        logins::prepare(&history).await;
+    }
+    let mut tasks = JoinSet::new();
+    if has(Workload::Transactions) || has(Workload::Shares) {
+        // The shards become the first partitions, at which the nemesis aims.
+        groups::prepare(nodes).await;
+    }
+    spawn_before_topics(seed, &workloads, &calls, &history, &mut tasks);
     create_topics(nodes, &workloads).await;
     if has(Workload::Queues) {
         queues::prepare(seed, nodes, has(Workload::QueueRules), &calls, &history).await;
