@@ -1,4 +1,5 @@
-//! Reads a request whose length is known, and keeps its charge just ahead of the bytes that have arrived.
+//! Reads a request whose length is known. A fast client is charged for the whole request once its first step has
+//! arrived, so that large requests take turns instead of all stopping halfway. A slow client is charged as it sends.
 //! Invariant: an announced length costs memory only briefly, so clients that send slowly, or not at all, hold little.
 use std::io;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::intake::STEP_BYTES;
 
-/// A request that takes longer is charged in steps of `SLOW_STEP_BYTES`.
+/// A client that takes longer to send `STEP_BYTES` is slow, and is charged in steps of `SLOW_STEP_BYTES`.
 const SLOW_TIMEOUT: Duration = Duration::from_millis(100);
 const SLOW_STEP_BYTES: usize = 64 << 10;
 
@@ -19,15 +20,19 @@ pub struct Upload {
     /// Moves forward by each wait for memory, which is not the client's fault.
     began: Instant,
     waiting_since: Option<Instant>,
+    /// The bytes that had arrived when the current step began.
+    step_start: usize,
+    /// The time that the request had taken by then.
+    before_step: Duration,
     is_slow: bool,
 }
 
 impl Upload {
-    /// The buffer for the whole request is allocated once this much has arrived.
+    /// The size of the buffer until this much has arrived.
     pub const FIRST_BYTES: usize = 64 << 10;
 
     pub fn new(bytes: usize) -> Self {
-        Self { bytes, began: Instant::now(), waiting_since: None, is_slow: false }
+        Self { bytes, began: Instant::now(), waiting_since: None, step_start: 0, before_step: Duration::ZERO, is_slow: false }
     }
 
     /// Reads more of the request into `buffer`, which holds its beginning, and returns the count. Cancel safe.
@@ -43,17 +48,22 @@ impl Upload {
         allowed: Duration,
     ) -> io::Result<usize> {
         let received = buffer.len();
+        if received >= self.step_start + STEP_BYTES {
+            self.is_slow &= self.began.elapsed() > self.before_step + SLOW_TIMEOUT;
+            self.step_start = received;
+            self.before_step = self.began.elapsed();
+        }
         if charge.bytes() <= received {
-            let step = if self.is_slow { SLOW_STEP_BYTES } else { STEP_BYTES };
-            let missing = self.bytes.min(received + step) - charge.bytes();
+            let wanted = if self.is_slow { self.bytes.min(received + SLOW_STEP_BYTES) } else { self.bytes };
+            let missing = wanted - charge.bytes();
             let since = *self.waiting_since.get_or_insert_with(Instant::now);
             charge.grow(missing).await;
             self.began += since.elapsed();
             self.waiting_since = None;
         }
         if received == buffer.capacity() {
-            let capacity = if received < Self::FIRST_BYTES { Self::FIRST_BYTES.min(self.bytes) } else { self.bytes };
-            buffer.reserve_exact(capacity - received);
+            let capacity = if received < Self::FIRST_BYTES { Self::FIRST_BYTES } else { charge.bytes().max(2 * received) };
+            buffer.reserve_exact(capacity.min(self.bytes) - received);
         }
 
         loop {
@@ -61,7 +71,7 @@ impl Upload {
             tokio::select! {
                 biased;
                 read = covered.read_buf(buffer) => return read,
-                () = sleep_until(self.began + SLOW_TIMEOUT), if !self.is_slow => {}
+                () = sleep_until(self.began + self.before_step + SLOW_TIMEOUT), if !self.is_slow => {}
                 () = sleep_until(self.began + allowed) => return Err(io::ErrorKind::TimedOut.into()),
                 () = charge.account().displaced() => return Err(io::ErrorKind::TimedOut.into()),
             }
