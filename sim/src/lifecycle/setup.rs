@@ -13,7 +13,9 @@ use tokio::task::JoinSet;
 use super::action::Delays;
 use super::rules;
 use super::shared::SharedWorld;
-use super::tuning::{BALLAST_PARTITIONS, BALLAST_RECORDS, LONG_LOG_ENTRIES, POLL_INTERVAL, STEP_TIMEOUT};
+use super::tuning::{
+    BALLAST_PARTITIONS, BALLAST_RECORDS, LARGE_BALLAST_RECORDS, LONG_LOG_ENTRIES, POLL_INTERVAL, STEP_TIMEOUT,
+};
 use super::workload::{self, BALLAST, EVENTS, EVENTS_PARTITIONS, Log, QUEUE};
 use super::world::{StartOptions, World};
 
@@ -73,8 +75,9 @@ async fn lengthen_log(handles: NodeHandles) -> Result<(), String> {
 }
 
 async fn write_ballast(world: &SharedWorld, partition: i32) -> Result<(), String> {
-    let deadline = world.now() + STEP_TIMEOUT;
-    for _ in 0..BALLAST_RECORDS {
+    let is_large = partition == 0 && world.with(|world| world.layout.has_large_ballast);
+    for _ in 0..if is_large { LARGE_BALLAST_RECORDS } else { BALLAST_RECORDS } {
+        let deadline = world.now() + STEP_TIMEOUT;
         while let Err(error) = workload::write(world, Log::Topic(BALLAST, partition)).await {
             if world.now() >= deadline {
                 return Err(error);

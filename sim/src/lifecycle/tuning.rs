@@ -47,8 +47,8 @@ pub const TOPICS_MAX: usize = 4;
 pub const BALLAST_PARTITIONS: i32 = 3;
 pub const BALLAST_RECORDS: usize = 4;
 pub const BALLAST_RECORD_BYTES: usize = 24 << 10;
-/// One append carries only some of a partition's records of this size.
-pub const LARGE_BALLAST_RECORD_BYTES: usize = 600 << 10;
+/// One append carries only some of this many records.
+pub const LARGE_BALLAST_RECORDS: usize = 100;
 /// At this rate, the copy of a ballast partition takes about five seconds.
 pub const THROTTLE_BYTES_PER_SECOND: u64 = 20 << 10;
 /// Smaller than a ballast record, so that reads reach the disk and its bad sectors.

@@ -25,10 +25,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::shared::{SharedWorld, run_all};
-use super::tuning::{
-    BALLAST_RECORD_BYTES, LARGE_BALLAST_RECORD_BYTES, REQUEST_TIMEOUT, TOPIC_INTERVAL, TOPICS_MAX, WRITE_INTERVAL,
-    WRITE_TIMEOUT,
-};
+use super::tuning::{BALLAST_RECORD_BYTES, REQUEST_TIMEOUT, TOPIC_INTERVAL, TOPICS_MAX, WRITE_INTERVAL, WRITE_TIMEOUT};
 use super::world::{World, Write};
 
 pub const BALLAST: &str = "ballast";
@@ -110,9 +107,9 @@ pub async fn write(world: &SharedWorld, log: Log) -> Result<(), String> {
         Log::Metadata => world.call(host, WRITE_TIMEOUT, |handles| create_topic(handles, token)).await,
         Log::Offsets => world.call(host, WRITE_TIMEOUT, |handles| commit_offset(handles, token)).await,
         Log::Queue => world.call(host, WRITE_TIMEOUT, |handles| publish(handles, token)).await,
-        Log::Topic(..) => {
+        Log::Topic(topic, _) => {
             // Random bytes cannot be compressed, so a ballast record takes its full size on a disk.
-            let mut padding = vec![0_u8; world.with(|world| padding_bytes(world, log))];
+            let mut padding = vec![0_u8; if topic == BALLAST { BALLAST_RECORD_BYTES } else { 0 }];
             world.with(|world| world.rng.fill(padding.as_mut_slice()));
             let value = [token.into_bytes(), padding].concat();
             let appended = world.call(host, WRITE_TIMEOUT, |handles| append(handles, group, value)).await;
@@ -127,14 +124,6 @@ pub async fn write(world: &SharedWorld, log: Log) -> Result<(), String> {
         });
     }
     result
-}
-
-fn padding_bytes(world: &World, log: Log) -> usize {
-    match log {
-        Log::Topic(BALLAST, 0) if world.layout.has_large_ballast => LARGE_BALLAST_RECORD_BYTES,
-        Log::Topic(BALLAST, _) => BALLAST_RECORD_BYTES,
-        _ => 0,
-    }
 }
 
 /// Only its leader serves a coordinator shard. Any node forwards the requests for other logs.

@@ -32,7 +32,14 @@ impl Upload {
     pub const FIRST_BYTES: usize = 64 << 10;
 
     pub fn new(bytes: usize) -> Self {
-        Self { bytes, began: Instant::now(), waiting_since: None, step_start: 0, before_step: Duration::ZERO, is_slow: false }
+        Self {
+            bytes,
+            began: Instant::now(),
+            waiting_since: None,
+            step_start: 0,
+            before_step: Duration::ZERO,
+            is_slow: false,
+        }
     }
 
     /// Reads more of the request into `buffer`, which holds its beginning, and returns the count. Cancel safe.
@@ -62,7 +69,8 @@ impl Upload {
             self.waiting_since = None;
         }
         if received == buffer.capacity() {
-            let capacity = if received < Self::FIRST_BYTES { Self::FIRST_BYTES } else { charge.bytes().max(2 * received) };
+            let capacity =
+                if received < Self::FIRST_BYTES { Self::FIRST_BYTES } else { charge.bytes().max(2 * received) };
             buffer.reserve_exact(capacity.min(self.bytes) - received);
         }
 
