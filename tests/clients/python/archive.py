@@ -109,7 +109,12 @@ class Load:
         entry = self.redis.xadd("events", {"number": number})
         self.redis.xreadgroup("readers", "ann", {"events": ">"})
         if number % 2 == 0:
-            self.redis.xack("events", "readers", entry)
+            try:
+                self.redis.xack("events", "readers", entry)
+            except redis.ResponseError as error:
+                # The leader was killed. The entry is acknowledged, and only the count is unknown.
+                if "the outcome is unknown" not in str(error):
+                    raise
         self.redis.set("newest", number)
 
     def by_nats(self, number):
