@@ -81,5 +81,5 @@ def lacking(clients: Clients) -> Iterator[str]:
             yield f"tests/e2e/kinds/verbs.py lacks {name} in the section {title}"
 
     options = re.findall(r"--[\w-]+", " ".join(help_entries("Options", "restore")))
-    for option in undeclared(options, [*restores.OF_ONE_LOG, *restores.OF_CLUSTER], RESTORE_EXEMPT):
+    for option in undeclared(options, [*restores.OF_ONE_LOG, *restores.OF_CLUSTER, restores.WITH_GAPS], RESTORE_EXEMPT):
         yield f"tests/e2e/kinds/restores.py lacks {option}"

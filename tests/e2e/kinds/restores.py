@@ -3,6 +3,7 @@
 from logs import Log, Topic
 from node import Clients, flotilla, http, started
 from outcomes import NUMBERS, Trial, changes, each, judge, outcome, report
+from readers import check_readers
 from strings import check_restore_without_log
 from terms import MESSAGES, Actor, Expectation, Kind
 from testbed import WORK
@@ -24,6 +25,7 @@ OF_CLUSTER = [
     "restore BACKUP INTO --keep-expired",
     "restore BACKUP INTO --nodes 1 --node-id 1 --cluster-id other --open",
 ]
+WITH_GAPS = "restore BACKUP INTO --skip-offsets"
 IMPORT = "GET /api/definitions; POST /api/definitions"
 
 
@@ -122,12 +124,27 @@ def check_copy(verb: str, clients: Clients, original: Trial) -> None:
             judge(verb, expected_of_cluster(verb, copy.kind), original, lambda: restored(original, copy), copy)
 
 
+def check_gap(verb: str, clients: Clients, original: Trial) -> None:
+    """Every protocol reads up to the gap in the log's offsets, and then across it."""
+    copy = Trial(type(original.log)(clients, original.log.stem), original.before)
+    if copy.log.kind.key == "redis_strings":
+        check_copy(verb, clients, original)
+        return
+
+    with copy.surviving(verb):
+        check_readers(verb, copy, MESSAGES)
+        if copy.log.kind.is_writable:
+            copy.log.append()
+            check_readers(verb, copy, MESSAGES + 1)
+
+
 def restore_clusters(originals: list[Trial]) -> None:
-    for verb in OF_CLUSTER:
+    for verb in [*OF_CLUSTER, WITH_GAPS]:
+        check = check_gap if verb == WITH_GAPS else check_copy
         folder = WORK / f"cluster{next(NUMBERS)}"
         flotilla(*({"BACKUP": str(BACKUP), "INTO": str(folder)}.get(word, word) for word in verb.split()))
         with started(folder) as clients:
-            each(lambda original: check_copy(verb, clients, original), originals)
+            each(lambda original: check(verb, clients, original), originals)
 
 
 def import_definitions(originals: list[Trial], definitions: object) -> None:
