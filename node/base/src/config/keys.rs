@@ -153,8 +153,10 @@ keys! {
     "limits.request_bytes_max" node.limits.request_bytes_max as ByteSize: "Maximum size of a request.";
     "limits.request_memory_bytes" node.limits.request_memory_bytes as ByteSize:
         "Memory for the requests of all clients. Their unread responses get the same amount. Routed copies of \
-         messages get half, and so do the messages that are read for AMQP consumers. One request at a time can exceed the limit.";
-    "limits.fetch_bytes_max" node.limits.fetch_bytes_max as ByteSize: "Maximum size of a Kafka fetch response.";
+         messages get half, and so do the messages that are read for AMQP consumers. One request at a time can \
+         exceed the limit.";
+    "limits.fetch_bytes_max" node.limits.fetch_bytes_max as ByteSize:
+        "Maximum size of a Kafka fetch response. A response gets less if the node is short of memory for responses.";
     "limits.fetch_sessions_max" node.limits.fetch_sessions_max: "Maximum number of cached Kafka fetch sessions.";
     "limits.fetch_session_partitions_max" node.limits.fetch_session_partitions_max:
         "Maximum total number of partitions in all fetch sessions.";
