@@ -1,7 +1,7 @@
 //! The only replica of a partition is lost while it is being moved, so that only a half-made copy survives.
 //!
-//! The throttle never delays the first append of a copy, so the partition must be too large for one append. Its copy
-//! then takes a minute, which the timeouts of the other scenarios do not allow for.
+//! The partition must be too large for one append. The throttle then lets the first records arrive after almost a
+//! minute, which the timeouts of the other scenarios do not allow for.
 
 use super::{AT_ONCE, Generator};
 use crate::lifecycle::action::Action;
@@ -19,7 +19,7 @@ pub fn schedule(seed: u64) -> Schedule {
     generator.then(AT_ONCE, Action::Move { partition: PARTITION, to: vec![source] });
     generator.then(5_000..5_500, Action::Throttle);
     generator.then(500..800, Action::Move { partition: PARTITION, to: vec![target] });
-    generator.then(3_000..5_000, Action::Lose { node: source });
+    generator.then(58_000..62_000, Action::Lose { node: source });
     generator.recover();
     generator.finish()
 }
