@@ -125,7 +125,8 @@ async fn lengths_that_cannot_be() {
 #[tokio::test]
 async fn megabytes_of_garbage_that_do_come() {
     let _turn = turn().await;
-    let node = start().await;
+    // The share and the one request that may exceed it together stay below `GROWTH_KIB_MAX`.
+    let node = start_with(|config| config.limits.request_memory_bytes = 32 << 20).await;
     let garbage = framed(&[header(0, 9), vec![0xa5; 30 << 20]].concat());
     let before = resident_kib();
     let senders = (0..6).map(|_| must_close(&node, "garbage", &garbage));
