@@ -153,7 +153,8 @@ def refused_commands() -> int:
     with connect().client() as client:
         client.execute_command("MULTI")
         client.execute_command("XADD", key, "*", "a", "1")
-        refused("transaction exceeds the limit of", client.echo, "x" * 9_000_000)
+        # The limit follows the node's memory, up to 24 MiB.
+        refused("transaction exceeds the limit of", lambda: [client.echo("x" * 9_000_000) for _ in range(3)])
         refused("Transaction discarded", client.execute_command, "EXEC")
     expect("keys of aborted transactions", REDIS.exists(key), 0)
     return 6
