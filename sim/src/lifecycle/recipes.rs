@@ -229,6 +229,8 @@ fn rebalance_or_voter_schedule(bug: Bug, seed: u64) -> Option<Schedule> {
         Bug::RebalanceWithoutDelay => generator.then(AT_ONCE, join),
         Bug::RebalanceBesideUnhealthyNode => {
             generator.layout.delays = Some(Delays { repair_ms: 30_000, rebalance_ms: 8_000 });
+            // Small moves all start at once, so only a large one can still wait when the node fails.
+            generator.layout.has_large_ballast = true;
             generator.then(AT_ONCE, Action::Throttle);
             generator.then(AT_ONCE, join);
             generator.then_for(12_400..12_600, 14_000..14_500, Action::Outage { node: 2, cause: Outage::Kill });
